@@ -195,7 +195,8 @@ $(NODE): $(call obj,$(NODE_SRCS)) $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
 	@$(call link,,$(NODE_LIBS))
 
-$(OUT)/py/_core.abi3.so: $(call obj,$(PY_CORE_SRCS) $(PY_COMMON_SRCS)) $(LIBCORE)
+$(OUT)/py/_core.abi3.so: $(call obj,$(PY_CORE_SRCS) $(PY_COMMON_SRCS)) \
+		$(call obj,csrc/shell/host/metrics.c) $(LIBCORE)
 	@mkdir -p $(@D)
 	@$(call link,-shared,$(CORE_LIBS))
 

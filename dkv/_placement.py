@@ -47,3 +47,9 @@ def recipe(ring: Ring) -> tuple[tuple[Member, ...], bool]:
     if ring.teams and Ring(plain, ring.replication, teams=True) == ring:
         return tuple(plain), True
     return ring.members, False
+
+
+def by_seniority(ring: Ring) -> list[str]:
+    """The nodes, with those last that leave first when the cluster shrinks."""
+    teams = sorted(ring.teams, key=len, reverse=True) or [ring.nodes]
+    return [node for team in teams for node in team]

@@ -15,7 +15,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -31,6 +31,7 @@ from dkv._cluster.operations import RESTART_S, Operations, exclusive
 from dkv._cluster.remote import Ending, Remote
 from dkv._cluster.runner import POLL_S, Runner, State, wait_listening
 from dkv._cluster.site import SEEDS_MAX, Site, description_in
+from dkv._placement import by_seniority
 from dkv._timeout import Seconds, wait_seconds
 from dkv._unpicklable import Unpicklable
 from dkv._views import display
@@ -47,7 +48,7 @@ from dkv.settings import Durability, Limits
 
 if TYPE_CHECKING:
     from dkv.client import Client, Level
-    from dkv.results import ClusterStatus, NodeStatus
+    from dkv.results import ClusterStatus
 
 READY_TIMEOUT_S = 20.0
 READY_TIMEOUT_PER_NODE_S = 0.5
@@ -431,7 +432,7 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
         with self.client(timeout=min(max(timeout, 0.001), 60.0)) as client:
             pause = POLL_S
             apart = self._disturbed()
-            while unconnected := _unconnected(
+            while unconnected := _restart.unconnected(
                 client.status(timeout=STATUS_TIMEOUT_S), expected, apart
             ):
                 if time.monotonic() > deadline:
@@ -484,8 +485,7 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
             self._membership.grow([None] * (nodes - len(self.nodes)))
         elif nodes < len(self.nodes):
             self._membership.learn_ring()  # a client may have regrouped the cluster
-            teams = sorted(self.ring.teams, key=len, reverse=True) or [self.nodes]
-            own = [id for team in teams for id in team if id in self._processes]
+            own = [id for id in by_seniority(self.ring) if id in self._processes]
             self._membership.change(remove=own[nodes:])
             self._update_backup(only_if_moved=True)
 
@@ -795,26 +795,3 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
             raise PreconditionError(f"node {node} is not running: start it first")
         self._note(action, node)
         return process
-
-
-def _unconnected(
-    status: Mapping[str, "NodeStatus | None"],
-    expected: Collection[str],
-    apart: Collection[frozenset[str]] = (),
-) -> tuple[str, ...]:
-    """The `expected` nodes that do not answer or are not connected to all others.
-
-    A node connects to another only when it needs it. Until then `reach` is "unknown".
-    """
-    all_run = not apart and all(id in expected for id in status)
-    return tuple(
-        id
-        for id in sorted(status.keys() & expected)  # the others have left
-        if (answer := status[id]) is None
-        or (all_run and answer.get("founding"))
-        or any(
-            peer.id in expected and peer.reach not in ("up", "unknown")
-            for peer in answer.peers
-            if frozenset((id, peer.id)) not in apart
-        )
-    )

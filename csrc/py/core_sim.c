@@ -122,10 +122,11 @@ static PyObject *world_submit(PyObject *object, PyObject *args) {
     unsigned long long hlc, origin;
     const char *id = NULL;
     Py_ssize_t id_len = 0;
+    long long by = 0;
     dkv_request request = {0};
-    if (!PyArg_ParseTuple(args, "IiiOOiIKK|y#:submit", &client, &via, &op, &key_object,
-                          &value_object, &level, &request.timeout_ms, &hlc, &origin, &id,
-                          &id_len)) {
+    if (!PyArg_ParseTuple(args, "IiiOOiIKK|y#L:submit", &client, &via, &op, &key_object,
+                          &value_object, &level, &request.timeout_ms, &hlc, &origin, &id, &id_len,
+                          &by)) {
         return NULL;
     }
     dkv_world *world = world_of(object);
@@ -143,6 +144,7 @@ static PyObject *world_submit(PyObject *object, PyObject *args) {
     request.level = (dkv_level)level;
     request.last_seen = (dkv_version){hlc, origin};
     request.key = key.slice;
+    request.by = by;
     request.value = value.slice;
     request.transaction_id = (dkv_slice){(const uint8_t *)id, (size_t)id_len};
     char why[DKV_DETAIL_MAX];
@@ -201,15 +203,6 @@ static PyObject *world_op(PyObject *object, PyObject *number) {
 }
 
 /* ---- nodes ---- */
-
-static int get_node(PyObject *object, PyObject *index, uint16_t *out) {
-    unsigned long node = PyLong_AsUnsignedLong(index);
-    if (PyErr_Occurred() || check_node(object, node > UINT16_MAX ? UINT16_MAX : (unsigned)node)) {
-        return -1;
-    }
-    *out = (uint16_t)node;
-    return 0;
-}
 
 /* Defines a method that takes a node and calls the function dkv_world_<name>. */
 #define NODE_METHOD(name)                                              \
@@ -482,12 +475,6 @@ static PyObject *world_epoch(PyObject *object, PyObject *unused) {
     return world ? PyLong_FromUnsignedLongLong(dkv_world_map(world)->epoch) : NULL;
 }
 
-/* Appends what is new to a list. Both may be NULL after an error. */
-static void append(PyObject **list, PyObject *item) {
-    if (*list && (!item || PyList_Append(*list, item))) Py_CLEAR(*list);
-    Py_XDECREF(item);
-}
-
 /* Returns (replication, members, machines): the N and the members with which keys are read, in the
  * form that World accepts, and the ids of all machines. */
 static PyObject *world_map(PyObject *object, PyObject *unused) {
@@ -681,7 +668,7 @@ static PyMethodDef world_methods[] = {
      "run_for($self, ns, /)\n--\n\nRuns the world for this many nanoseconds."},
     {"wait", world_wait, METH_O, "wait($self, op, /)\n--\n\nRuns until an operation is done."},
     {"submit", world_submit, METH_VARARGS,
-     "submit($self, client, via, op, key, value, level, timeout_ms, hlc, origin, id=b'', "
+     "submit($self, client, via, op, key, value, level, timeout_ms, hlc, origin, id=b'', by=0, "
      "/)\n--\n\nStarts "
      "an operation and returns its number."},
     {"op", world_op, METH_O, "op($self, number, /)\n--\n\nReturns an operation by its number."},
@@ -754,6 +741,21 @@ static PyMethodDef world_methods[] = {
     {"join", world_join, METH_VARARGS,
      "join($self, from_, to, /)\n--\n\nRestores the path from one node to another."},
     {"heal", world_heal, METH_NOARGS, "heal($self, /)\n--\n\nRestores all paths."},
+    {"add_machine", dkv_core_world_add_machine, METH_O,
+     "add_machine($self, member, /)\n--\n\nAdds a machine, which gets the next index."},
+    {"retire", dkv_core_world_retire, METH_O,
+     "retire($self, node, /)\n--\n\nFrees the id of a machine that has left."},
+    {"ask_members", dkv_core_world_ask_members, METH_VARARGS,
+     "ask_members($self, via, replication, members, /)\n--\n\nAsks a node for a change."},
+    {"is_changing", dkv_core_world_is_changing, METH_NOARGS,
+     "is_changing($self, /)\n--\n\nReturns whether a change is running."},
+    {"leave", dkv_core_world_leave, METH_O,
+     "leave($self, node, /)\n--\n\nBegins to stop the process for a restart, like SIGTERM."},
+    {"status", dkv_core_world_status, METH_O,
+     "status($self, node, /)\n--\n\nReturns a dict, or None if the node does not answer."},
+    {"disturbances", dkv_core_world_disturbances, METH_O,
+     "disturbances($self, node, /)\n--\n\nReturns (members behind a cut, members behind a slow "
+     "link, whether the disk is full)."},
     {"state", world_state, METH_O,
      "state($self, node, /)\n--\n\nReturns \"running\", \"paused\" or \"ended\"."},
     {"holding", world_holding, METH_O,

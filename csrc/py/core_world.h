@@ -55,6 +55,22 @@ static inline int check_node(PyObject *object, unsigned node) {
     return -1;
 }
 
+/* Like check_node, for an index in Python. */
+static inline int get_node(PyObject *object, PyObject *index, uint16_t *out) {
+    unsigned long node = PyLong_AsUnsignedLong(index);
+    if (PyErr_Occurred() || check_node(object, node > UINT16_MAX ? UINT16_MAX : (unsigned)node)) {
+        return -1;
+    }
+    *out = (uint16_t)node;
+    return 0;
+}
+
+/* Appends what is new to a list. Both may be NULL after an error. */
+static inline void append(PyObject **list, PyObject *item) {
+    if (*list && (!item || PyList_Append(*list, item))) Py_CLEAR(*list);
+    Py_XDECREF(item);
+}
+
 /* core_guests.c: the methods for ordinary clients. core_sim.c has their docstrings. */
 PyObject *dkv_core_world_ask(PyObject *object, PyObject *args);
 PyObject *dkv_core_world_answer(PyObject *object, PyObject *number);
@@ -69,5 +85,14 @@ PyObject *dkv_core_world_connect(PyObject *object, PyObject *args);
 PyObject *dkv_core_world_send(PyObject *object, PyObject *args);
 PyObject *dkv_core_world_receive(PyObject *object, PyObject *number);
 PyObject *dkv_core_world_disconnect(PyObject *object, PyObject *number);
+
+/* core_members.c: those for membership changes, restarts and the status. */
+PyObject *dkv_core_world_add_machine(PyObject *object, PyObject *member);
+PyObject *dkv_core_world_retire(PyObject *object, PyObject *index);
+PyObject *dkv_core_world_ask_members(PyObject *object, PyObject *args);
+PyObject *dkv_core_world_is_changing(PyObject *object, PyObject *unused);
+PyObject *dkv_core_world_leave(PyObject *object, PyObject *index);
+PyObject *dkv_core_world_status(PyObject *object, PyObject *index);
+PyObject *dkv_core_world_disturbances(PyObject *object, PyObject *index);
 
 #endif

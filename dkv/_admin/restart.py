@@ -1,7 +1,7 @@
 """Whether a node may be stopped now, for `dkv restart --check` and `Cluster.rolling_restart`."""
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from dkv.errors import TimeoutError
@@ -66,6 +66,29 @@ def obstacles(answers: Answers, node: str | None = None) -> dict[str, str]:
         ]:
             found[other] = f"cannot reach {', '.join(missed)}"
     return found
+
+
+def unconnected(
+    status: Answers,
+    expected: Collection[str],
+    apart: Collection[frozenset[str]] = (),
+) -> tuple[str, ...]:
+    """The `expected` nodes that do not answer or are not connected to all others.
+
+    A node connects to another only when it needs it. Until then `reach` is "unknown".
+    """
+    all_run = not apart and all(id in expected for id in status)
+    return tuple(
+        id
+        for id in sorted(status.keys() & expected)  # the others have left
+        if (answer := status[id]) is None
+        or (all_run and answer.get("founding"))
+        or any(
+            peer.id in expected and peer.reach not in ("up", "unknown")
+            for peer in answer.peers
+            if frozenset((id, peer.id)) not in apart
+        )
+    )
 
 
 def describe(found: Mapping[str, str]) -> str:

@@ -80,11 +80,11 @@ class Chaos:
         return functools.partial(self._revive, node)
 
     def _revive(self, node: str) -> None:
-        state = self._world.state(node)
+        state = self._world.state(node) if node in self._world.nodes else "removed"
         if state == "paused":
             self._world.resume(node)
-        elif state == "ended" and node in self._world.ring.nodes:
-            self._world.start(node)
+        elif state == "ended":
+            self._world.start(node, wait=False)
 
     def _stall(self) -> Callable[[], object]:
         """Stops an actor, as a long garbage collection would."""

@@ -116,15 +116,26 @@ class GuestSession:
         """The flight of a call to one node."""
         if not method.startswith("KV/List"):
             raise NotImplementedError(f"the nodes of a simulated world do not serve {method}")
-        native, index = self.scheduler.native, self.world._of_node(node)
+        native, index = self.scheduler.native, self.world._index[node]
+        yield from self._reach(node, timeout_ms)
+        asked = proto.completed("ListKeysRequest", proto.decode("ListKeysRequest", request))
+        return proto.decode(reply, native.list_keys(index, *(asked[name] for name in _LISTING)))
+
+    def status(self, node: str, timeout_ms: int) -> Flight:
+        """The flight of a request for a node's status."""
+        yield from self._reach(node, timeout_ms)
+        if reply := self.world._status_reply(node):
+            return reply
+        raise errors.UnavailableError(f"{node} does not answer")
+
+    def _reach(self, node: str, timeout_ms: int) -> Flight:
+        native, index = self.scheduler.native, self.world._index[node]
         deadline = time.monotonic() + timeout_ms / 1000
         while native.client_cuts(self.number, index) or native.state(index) == "paused":
             if time.monotonic() >= deadline:
                 raise errors.TimeoutError(f"{node} has not answered in time")
             yield Ask(min(deadline, time.monotonic() + PATIENCE_S))
         yield Ask(time.monotonic())
-        asked = proto.completed("ListKeysRequest", proto.decode("ListKeysRequest", request))
-        return proto.decode(reply, native.list_keys(index, *(asked[name] for name in _LISTING)))
 
     # ---- running flights ----
 
@@ -224,6 +235,10 @@ class Guest(client.Client):
 
     def update(self, node: str, timeout_ms: int, /) -> None:
         """It always has the latest map."""
+
+    def status(self, nodes: tuple[str, ...], timeout_ms: int, /) -> Any:
+        flights = (self.session.status(node, timeout_ms) for node in nodes)
+        return self.session.run_all(flights, len(nodes))
 
     def epoch(self) -> int:
         self.session.check_open()

@@ -25,6 +25,7 @@ _ENDED_BY = {
     "resume": ("pause",),
     "kill": ("pause",),
     "power_cut": ("pause",),
+    "free_disk": ("fill_disk",),
     "heal": ("partition", "slow_link"),
 }
 _LASTING = {name for names in _ENDED_BY.values() for name in names} | {"stall"}

@@ -38,7 +38,7 @@ class Socket:
         """Begins to connect."""
         self._scheduler, self._native = world._scheduler, world._native
         self._scheduler.check()
-        self._number: int | None = self._native.connect(client, world._of_node(node))
+        self._number: int | None = self._native.connect(client, world._index[node])
         self._phase, self._received = CONNECTS, bytearray()
 
     def fileno(self) -> "Socket":

@@ -15,7 +15,6 @@ import sys
 import time
 from datetime import timedelta
 from functools import partial
-from inspect import signature
 
 import pytest
 from processes import PATIENCE_S, wait_for_success, wait_until
@@ -23,9 +22,7 @@ from processes import PATIENCE_S, wait_for_success, wait_until
 import dkv
 from dkv import errors, node_program
 from dkv._cluster import faults
-from dkv.sim import LogNormal, World
-
-METHODS = ("partition", "slow_link", "heal", "slow_disk", "fill_disk", "free_disk")
+from dkv.sim import LogNormal
 
 
 @pytest.fixture(scope="module")
@@ -77,16 +74,6 @@ def result_of(call):
 
 def records(client):
     return {node: one and one.records for node, one in client.status().items()}
-
-
-@pytest.mark.parametrize("name", METHODS)
-def test_the_arguments_are_those_of_the_simulator(name):
-    def arguments(cls):
-        return [
-            (p.name, p.kind, p.default) for p in signature(getattr(cls, name)).parameters.values()
-        ]
-
-    assert arguments(dkv.Cluster) == arguments(World)
 
 
 def test_a_partition_keeps_writes_from_a_node_until_it_heals(cluster, client):

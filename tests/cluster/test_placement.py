@@ -5,6 +5,7 @@ import pytest
 import dkv
 from dkv import InvalidArgumentError, Member, Ring
 from dkv._cluster import node_config
+from dkv.sim import World
 
 KEYS = [f"key:{i}" for i in range(5000)]
 ZONED = {
@@ -21,7 +22,7 @@ RINGS = {
     "teams after a change": Ring(5, 2, teams=True).what_if(remove="n1").ring,
     "a token name": Ring([Member("n1", token_name="n0"), Member("n2")], 1),
 }
-KINDS = [dkv.Cluster]
+KINDS = [dkv.Cluster, World]
 
 
 def places(ring):

@@ -81,18 +81,6 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
     DKV_EACH_MEMBER(i, map) out->unreachable += dkv_node_reach(host->node, i) == DKV_REACH_DOWN;
 }
 
-uint64_t dkv_metric_value(const dkv_metric *metric, const dkv_metric_facts *facts) {
-    const char *at = (const char *)facts + metric->offset;
-    uint32_t small;
-    uint64_t large;
-    switch (metric->size) {
-    case sizeof(uint8_t): return *(const uint8_t *)at; /* also bool */
-    case sizeof small: memcpy(&small, at, sizeof small); return small;
-    case sizeof large: memcpy(&large, at, sizeof large); return large;
-    default: return 0;
-    }
-}
-
 /* ---- the format of Prometheus ---- */
 
 #define LINE_MAX_BYTES 512u

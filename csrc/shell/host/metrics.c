@@ -1,5 +1,19 @@
-/* Only the list. The Python client links it, and must not get the node's libraries with it. */
+/* Only the list. The Python extensions link it, and must not get the node's libraries with it. */
 #include "host/metrics.h"
+
+#include <string.h>
+
+uint64_t dkv_metric_value(const dkv_metric *metric, const dkv_metric_facts *facts) {
+    const char *at = (const char *)facts + metric->offset;
+    uint32_t small;
+    uint64_t large;
+    switch (metric->size) {
+    case sizeof(uint8_t): return *(const uint8_t *)at; /* also bool */
+    case sizeof small: memcpy(&small, at, sizeof small); return small;
+    case sizeof large: memcpy(&large, at, sizeof large); return large;
+    default: return 0;
+    }
+}
 
 #define OF(field) offsetof(dkv_metric_facts, field), sizeof(((dkv_metric_facts *)0)->field)
 

@@ -172,7 +172,8 @@ int dkv_world_start(dkv_world *world, uint16_t node) {
 static void find_map(const dkv_sim_node *sn, dkv_node_options *options) {
     const dkv_world *world = sn->world;
     options->ring = sn->own_disk ? world->other_ring : world->first_ring;
-    bool is_listed = dkv_cluster_map_find(dkv_ring_map(options->ring), options->id) >= 0;
+    /* A later machine may have the id of one that has left. */
+    bool is_listed = dkv_cluster_map_find(dkv_ring_map(options->ring), options->id) == sn->runs_as;
     if (is_listed && (!sn->rejoins || sn->own_disk)) return;
     options->ring = NULL;
     options->map = dkv_world_map(world);
@@ -217,6 +218,7 @@ int dkv_sim_start(dkv_sim_node *sn) {
     sn->incarnation++;
     sn->steps++;
     sn->is_new = false;
+    sn->started_at = world->now;
     sn->slow_until = world->now;
     sn->last_accepted = 0;
     sn->origin_ns = dkv_sim_between(world, 0, ORIGIN_MAX_NS);

@@ -110,6 +110,7 @@ typedef struct dkv_sim_node {
     bool stopping;        /* refuses new requests */
     bool leaves;          /* see dkv_world_leave */
     uint32_t incarnation; /* how often the process was started */
+    int64_t started_at;   /* the latest time */
     uint32_t boots;       /* of the machine, not counting the first */
     uint32_t fatals;
     int64_t origin_ns; /* the process's monotonic clock minus the world's */

@@ -1,0 +1,147 @@
+"""What only a world does with its members, and the operations that `submit` takes."""
+
+import pytest
+
+import dkv
+from dkv.sim import World, explore
+
+
+def test_the_log_has_each_change_from_its_start_to_its_end():
+    world = World(3)
+    world.add()
+    world.restart("n1")
+    world.kill("n2")
+    world.replace("n2", "new")
+    world.fill_disk("n3")
+    world.run(seconds=1)
+    world.free_disk("n3")
+    world.remove("n4")
+    faults = list(world._log.faults)
+    assert [(one.name, one.target) for one in faults] == [
+        ("add", "n4"),
+        ("restart", "n1"),
+        ("kill", "n2"),
+        ("replace", "n2, new"),
+        ("fill_disk", "n3"),
+        ("remove", "n4"),
+    ]
+    assert all(one.start < one.end for one in faults)
+
+
+def test_a_world_shows_its_nodes_after_an_id_has_returned():
+    world = World(4)
+    world.put("key", "value", via="n1")
+    world.remove("n1")
+    assert world.add() == "n1"
+    world.kill("n1")
+    world.start("n1", wait=True)
+    world.put("key", "again", via="n1")
+    assert tuple(world.versions("key")) == world.nodes == ("n1", "n2", "n3", "n4")
+    assert {node for node, one in world.versions("key").items() if one} == set(
+        world.ring.replicas("key")
+    )
+    assert [one.via for one in world.history] == ["n1", "n1"] and world.converged()
+    assert {entry.node for entry in world.trace} == {*world.nodes, None}
+    assert "n4" in world._repr_svg_()
+
+
+def test_a_change_is_refused_while_a_member_stays_down():
+    world = World(3)
+    world.pause("n3")
+    with pytest.raises(dkv.UnavailableError, match="needs all nodes") as caught:
+        world.add()
+    assert caught.value.outcome == "not applied" and world.nodes == ("n1", "n2", "n3")
+
+
+@pytest.mark.parametrize("pause", [0, 30])
+def test_a_change_without_a_connected_majority_can_be_repeated(pause):
+    world = World(3, trace=False)
+    world.wait_ready()
+    world.partition({"n1"}, {"n2"}, {"n3"})
+    with pytest.raises(dkv.UnavailableError, match="no majority"):
+        world.add()
+    world.heal()
+    world.run(pause)
+    assert world.add() == "n4" and world.nodes == world.ring.nodes
+
+
+def test_a_change_that_a_cut_holds_up_goes_on_after_it(monkeypatch):
+    monkeypatch.setattr("dkv.sim._membership.CHANGE_S", 20)
+    world = World(4, trace=False)
+    world.put("key", "value")
+    world.partition({"n1"}, {"n2", "n3", "n4"})
+    with pytest.raises(dkv.TimeoutError, match="still waits"):
+        world.remove("n4")
+    world.heal()
+    world.remove("n4")
+    assert world.nodes == world.ring.nodes == ("n1", "n2", "n3")
+    assert world.add() == "n4" and world.get("key", read="all") == b"value"
+
+
+def test_only_one_change_runs_at_a_time():
+    with World(3) as world:
+        first = world.spawn(world.add)
+        world.run(0.001)
+        with pytest.raises(dkv.PreconditionError, match="another change"):
+            world.add()
+        assert first.result() == "n4"
+
+
+def test_wait_ready_names_the_nodes_that_cannot_connect():
+    with pytest.raises(dkv.TimeoutError, match=r"after 2 s, .* n1, n2, n3"):
+        World(3, drop=1).wait_ready(2)
+
+
+def changing_under_chaos(world):
+    def count():
+        for i in range(20):
+            while True:
+                try:
+                    client.transaction(lambda tx: tx.put("n", int(tx.get("n", 0)) + 1), id=f"t{i}")
+                    break
+                except dkv.Error:
+                    world.run(0.1)
+
+    client = world.client()
+    world.chaos()
+    counter = world.spawn(count)
+    world.add()
+    world.remove("n1")
+    world.replace("n2")
+    counter.result()
+    world.calm()
+    assert client.get("n", read="all") == b"20" and world.nodes == ("n1", "n3", "n4")
+
+
+@pytest.mark.parametrize("seeds", [5, pytest.param(300, marks=pytest.mark.release)])
+def test_changes_finish_under_chaos(seeds):
+    assert not explore(changing_under_chaos, seeds)
+
+
+def test_submit_adds_the_amount_of_an_increment():
+    world = World(3)
+    for arguments, total in (((5,), 5), ((), 6), ((-8,), -2), ((0,), -2)):
+        operation = world.wait(world.submit("increment", "visits", *arguments))
+        assert (operation.outcome, operation.total) == ("applied", total)
+    assert world.get("visits", read="quorum") == b"-2" and world.history[0].by == 5
+
+
+def test_submit_ignores_no_argument():
+    world = World(3)
+    for kind in ("get", "delete"):
+        with pytest.warns(RuntimeWarning, match=f"a {kind} has no value"):
+            world.submit(kind, "key", "value")
+    for arguments, options, error, text in (
+        (("increment", "key", "5"), {}, TypeError, "must be an integer"),
+        (("increment", "key", 1.5), {}, TypeError, "must be an integer"),
+        (("increment", "key", 2**63), {}, dkv.InvalidArgumentError, "64 bits"),
+        (("append", "key", "x"), {}, dkv.InvalidArgumentError, "submit_transaction"),
+        (("read", "key"), {}, dkv.InvalidArgumentError, "not 'read'"),
+        (("put", "key", "x"), {"level": "most"}, dkv.InvalidArgumentError, "most"),
+        (("put", "key", "x"), {"client": 2**32}, dkv.InvalidArgumentError, "client must be"),
+    ):
+        with pytest.raises(error, match=text):
+            world.submit(*arguments, **options)
+    with pytest.raises(dkv.InvalidArgumentError, match="an id cannot be empty"):
+        world.submit_transaction(("INCR", "key"), id="")
+    assert len(world.history) == 2
