@@ -165,6 +165,13 @@ class _Shared:
 
     async def _next(self, seconds: float) -> Change | None:
         """None if the watch is closed, or after so many seconds."""
+        try:
+            return await self._follow(seconds)
+        except BaseException:  # Ctrl-C may have dropped an answer
+            self._due |= dict.fromkeys(set(range(len(self._keys))) - self._ready.keys(), 0.0)
+            raise
+
+    async def _follow(self, seconds: float) -> Change | None:
         deadline, has_looked = time.monotonic() + seconds, False
         while not self._closed:
             if (index := self._choose()) is not None:
@@ -180,12 +187,8 @@ class _Shared:
                 self._waits.start(index, (self._seen[index], omits_value, _WAIT_MS))
                 del self._due[index]
             until = min([deadline, *self._due.values()])
-            try:
-                for index, outcome in await self._waits.take(max(until - now, 0)):
-                    self._note(index, outcome)
-            except BaseException:  # Ctrl-C may have dropped an answer
-                self._due |= dict.fromkeys(set(range(len(self._keys))) - self._ready.keys(), 0.0)
-                raise
+            for index, outcome in await self._waits.take(max(until - now, 0)):
+                self._note(index, outcome)
             has_looked = True
         self._waits.close()
         return None
@@ -230,8 +233,8 @@ class _Shared:
             value = b""
         except Error as error:
             value = error
-        self._long.remove(index)
         del self._ready[index]
+        self._long.remove(index)
         if isinstance(value, _LASTING):
             self._failing[index] = 0.0, value
             self._ready[index] = value
@@ -276,15 +279,31 @@ class _Shared:
         return next(iter(self._ready), None)
 
     def _deliver(self, index: int) -> Change:
-        if self._first:
-            self._first.popleft()
-        self._due[index] = 0.0
-        news, key = self._ready.pop(index), self._keys[index]
-        if isinstance(news, Error):
+        """A change stays in `_ready` until Ctrl-C can no longer keep it from the caller."""
+        try:
+            change = self._change_of(index)
+        except Error:
+            self._mark_delivered(index)
+            raise
+        self._mark_delivered(index)
+        return change
+
+    def _mark_delivered(self, index: int) -> None:
+        if isinstance(news := self._ready[index], Error):
             del self._failing[index]
+        else:
+            self._seen[index] = news[2]
+        if self._first:
+            del self._first[0]
+        del self._ready[index]
+        self._due[index] = 0.0
+
+    def _change_of(self, index: int) -> Change:
+        news, key = self._ready[index], self._keys[index]
+        if isinstance(news, Error):
             news.message = f"key {key_text(key)}: {news.message}"
             raise news
-        stored, kind, self._seen[index] = news
+        stored, kind, _ = news
         if len(stored or b"") <= encoding.VALUE_MAX:
             self._digests.pop(index, None)
         if stored is None or not self._convert:

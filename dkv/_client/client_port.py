@@ -60,6 +60,7 @@ class Connection:
         self._socket: Any = connected
         self._blocked: tuple[type[OSError], ...] = (BlockingIOError,)
         self.reader = Reader(_error_of)
+        self._is_reading = False  # stays set after Ctrl-C, which only a subscription outlasts
         self._pid = os.getpid()
         self.on_silence: Callable[[], Awaitable[bool]] | None = None
         """Tells whether it makes sense to keep waiting."""
@@ -142,9 +143,21 @@ class Connection:
             rest = rest[await self._do(send_some, True, deadline) :]
 
     async def _receive_more(self, deadline: float) -> None:
-        if not (more := await self._do(lambda: self._socket.recv(1 << 16), False, deadline)):
+        await self._do(self._read, False, deadline)
+
+    def _read(self) -> None:
+        if self._is_reading:
+            raise ConnectionError("an interruption may have dropped a part of its reply")
+        self._is_reading = True
+        try:
+            more = self._socket.recv(1 << 16)
+        except self._blocked:
+            self._is_reading = False
+            raise
+        if not more:
             raise ConnectionError("it has closed the connection")
         self.reader.feed(more)
+        self._is_reading = False
 
     async def exchange(self, data: bytes, n: int, patience_s: float) -> list[Any]:
         """Sends `n` encoded commands, and returns their answers, which may be errors.

@@ -24,25 +24,42 @@ class Waits:
 
     def __init__(self, client: Client, keys: tuple[bytes, ...]) -> None:
         self._ops, self._keys = client.ops, keys
+        self._busy = threading.Lock()
+        self._start_over()
+
+    def _start_over(self) -> None:
         self._running: dict[Job, int] = {}
         self._indices: set[int] = set()
         self._ended: list[Job] = []
-        self._exchange = Exchange(client.session.pool, self._ended.append)
-        self._busy = threading.Lock()
+        self._exchange = Exchange(self._ops.session.pool, self._ended.append)
+        self._is_working = False
+
+    def _begin_work(self) -> None:
+        """After Ctrl-C, the connections are in an unknown state. The watch starts all again."""
+        self._ops.session.check_open()
+        if self._is_working:
+            self._start_over()
+        self._is_working = True
+
+    def _check_free(self) -> None:
+        if self._busy.locked():
+            raise RuntimeError("another thread is using this watch")
 
     def start(self, index: int, options: Any, /) -> None:
-        self._ops.session.check_open()
-        if index not in self._indices:
-            job = Job([self._ops.wait(self._keys[index], options)], 1, 1)
-            self._running[job] = index
-            self._indices.add(index)
-            self._exchange.start(job)
+        self._check_free()
+        with self._busy:
+            self._begin_work()
+            if index not in self._indices:
+                job = Job([self._ops.wait(self._keys[index], options)], 1, 1)
+                self._running[job] = index
+                self._indices.add(index)
+                self._exchange.start(job)
+            self._is_working = False
 
     def take(self, wait_ms: int, /) -> list[tuple[int, Any]]:
-        self._ops.session.check_open()
-        if not self._busy.acquire(blocking=False):
-            raise RuntimeError("another thread is using this watch")
-        try:
+        self._check_free()
+        with self._busy:
+            self._begin_work()
             end = time.monotonic() + wait_ms / 1000
             self._exchange.turn(0)
             while not self._ended and (left := end - time.monotonic()) > 0:
@@ -51,20 +68,17 @@ class Waits:
                 self._exchange.turn(left)
             ended = [(self._running.pop(job), job.results[0]) for job in self._ended]
             self._indices.difference_update(index for index, _ in ended)
-            return ended
-        except BaseException:  # Ctrl-C may have dropped an answer; the watch starts all again
-            self._exchange = Exchange(self._ops.session.pool, self._ended.append)
-            self._running, self._indices = {}, set()
-            raise
-        finally:
             self._ended.clear()
-            self._busy.release()
+            self._is_working = False
+            return ended
 
     def close(self) -> None:
-        if self._busy.acquire(blocking=False):
-            self._exchange.close()
-            self._running, self._indices = {}, set()
-            self._busy.release()
+        if not self._busy.locked():
+            with self._busy:
+                was_interrupted, self._is_working = self._is_working, True
+                if not was_interrupted:
+                    self._exchange.close()
+                self._start_over()
 
 
 class Turns:
