@@ -186,7 +186,12 @@ class Client(AsyncAdmin, AsyncCollections):
 
     def _begin(self, work: Coroutine[Any, Any, Result]) -> "Call[Result]":
         """Runs a call of several steps as a task, so that it goes on before it is awaited."""
-        if not (loop := self._links.current().loop):
+        try:
+            loop = self._links.current().loop
+        except RuntimeError:  # in trio
+            work.close()
+            raise
+        if not loop:
             return self._in_next_loop(lambda: self._begin(work))
         call: Call[Result] = Call(loop=loop)
         call._follow(work)

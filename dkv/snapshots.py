@@ -19,7 +19,9 @@ from dkv import _core, _net, errors
 from dkv._client import encoding, patterns
 from dkv._client.addresses import DATABASES
 from dkv._client.calls import Default, Missing, as_list, key_bytes, key_text, no_such_key
+from dkv._client.drivers import BLOCKING
 from dkv._client.encoding import Type
+from dkv._client.interruptions import CTRL_C_S, Signal
 from dkv._client.listing import START, Page, Pages, Place
 from dkv._closing import Closing
 from dkv._sequences import abbreviated
@@ -66,14 +68,6 @@ class _Action(IntEnum):
 def _tell(native: _net.Client, nodes: tuple[str, ...], action: _Action, handle: bytes) -> None:
     """A node that misses this forgets the snapshot by itself."""
     native.snapshot(nodes, action, handle, 0, b"", 0, 0, False, TELL_MS)
-
-
-def _renew(
-    native: _net.Client, nodes: tuple[str, ...], handle: bytes, ended: threading.Event
-) -> None:
-    with contextlib.suppress(errors.Error):  # the client is closed
-        while not ended.wait(RENEW_S):
-            _tell(native, nodes, _Action.RENEW, handle)
 
 
 def _why_not(client: "Client", failures: dict[str, errors.Error]) -> errors.Error:
@@ -131,6 +125,63 @@ def _take(client: "Client", timeout_ms: int, waits_on: Callable[[], bool]) -> by
     raise _why_not(client, failures)
 
 
+class _Keeper:
+    """A thread that takes a snapshot, renews it, and ends it unless `Snapshot.close` has.
+
+    Few snapshots can be open. Ctrl-C does not reach this thread, so it never loses one.
+    """
+
+    def __init__(self, client: "Client", timeout_ms: int, waits_on: Callable[[], bool]) -> None:
+        self._native = client._native
+        self._taken, self._stopped = BLOCKING.signal(), Signal()
+        self._is_stopping = self._has_ended = False
+        self.nodes: tuple[str, ...] = ()
+        self.handle = b""
+        self._failure: list[BaseException] = []
+        self.owner: object = None
+        """A weak reference to the `Snapshot`, whose end calls `stop`."""
+        self._order = [(client, timeout_ms, lambda: not self._is_stopping and waits_on())]
+
+    def take(self) -> None:
+        """Starts the thread, and waits until it has set `nodes` and `handle`."""
+        threading.Thread(target=self._run, name="dkv snapshot", daemon=True).start()
+        while not self._taken.wait(CTRL_C_S):
+            pass
+        if self._failure:
+            raise self._failure.pop()
+
+    def stop(self, _: object = None) -> None:
+        """Lets the thread end the snapshot."""
+        self._is_stopping = True
+        self._stopped.set()
+
+    def end(self) -> None:
+        """Ends the snapshot now."""
+        if self.handle and not self._has_ended:
+            with contextlib.suppress(errors.Error):  # the client is closed
+                self._tell(_Action.END)
+            self._has_ended = True
+
+    def _tell(self, action: _Action) -> None:
+        _tell(self._native, self.nodes, action, self.handle)
+
+    def _run(self) -> None:
+        self._take()
+        with contextlib.suppress(errors.Error):  # the client is closed
+            while self.handle and not self._stopped.wait(RENEW_S):
+                self._tell(_Action.RENEW)
+        self.end()
+
+    def _take(self) -> None:
+        client, timeout_ms, waits_on = self._order.pop()  # the thread must not keep the client
+        try:
+            handle = _take(client, timeout_ms, waits_on)
+            self.nodes, self.handle = client._map().nodes, handle
+        except BaseException as error:
+            self._failure.append(error)
+        self._taken.set()
+
+
 class Snapshot(Closing):
     """The keys of the client's database at one moment, made by `Client.snapshot`.
 
@@ -158,27 +209,31 @@ class Snapshot(Closing):
     ) -> None:
         self._client = client
         self._timeout_ms = client._ms(timeout)
-        self._handle = _take(client, self._timeout_ms, _waits_on)
-        self._nodes = client._map().nodes
+        self._is_closed = False
+        self._keeper = keeper = _Keeper(client, self._timeout_ms, _waits_on)
+        try:
+            keeper.owner = weakref.ref(self, keeper.stop)
+            keeper.take()
+        except BaseException:
+            keeper.stop()
+            raise
+        self._nodes, self._handle = keeper.nodes, keeper.handle
         _, _, time_ms, used = _HANDLE.unpack_from(self._handle)
         self._time_ms: int = time_ms
         self.time = time_ms / 1000
         self._databases = {number for number in range(DATABASES) if used >> number & 1}
-        self._ended = threading.Event()
-        weakref.finalize(self, self._ended.set)
-        renewal = (client._native, self._nodes, self._handle, self._ended)
-        threading.Thread(target=_renew, args=renewal, name="dkv snapshot", daemon=True).start()
 
     def close(self) -> None:
         """Lets the nodes free what they keep for this snapshot."""
-        if not self._ended.is_set():
-            self._ended.set()
-            with contextlib.suppress(errors.Error):  # the client is closed
-                _tell(self._client._native, self._nodes, _Action.END, self._handle)
+        self._is_closed = True
+        try:
+            self._keeper.end()
+        finally:
+            self._keeper.stop()
 
     def __repr__(self) -> str:
         when = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(self.time))
-        return f"<dkv.Snapshot of {when}{', closed' if self._ended.is_set() else ''}>"
+        return f"<dkv.Snapshot of {when}{', closed' if self._is_closed else ''}>"
 
     # ---- one key ----
 
@@ -282,7 +337,7 @@ class Snapshot(Closing):
         client, timeout_ms = self._client, self._timeout_ms
 
         def fetch(node: str, place: Place, _: bool) -> Page:
-            if self._ended.is_set():
+            if self._is_closed:
                 raise errors.PreconditionError("the snapshot is closed")
             (answer,) = client._native.snapshot(
                 (node,), action, self._handle, database, key, *place, with_values, timeout_ms

@@ -11,21 +11,18 @@ import selectors
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 from dkv._client import gevent as _gevent
 from dkv._client import sockets as _sockets
 from dkv._client.aio_threads import event_loop, in_thread
-from dkv._client.interruptions import Signal
+from dkv._client.interruptions import CTRL_C_S, Signal
 
 Result = TypeVar("Result")
 
 Step = Callable[[], Coroutine[Any, Any, float | None]]
 """Does some work, and returns the seconds until the next time. None ends the repetition."""
-
-CTRL_C_S = 0.5
-"""On Windows, Ctrl-C does not end a wait for a socket. So a wait has parts of this length."""
 
 LOOK_S = 0.01
 """The event loop of Windows cannot watch a socket. So a task looks at it this often."""
@@ -67,7 +64,7 @@ class Driver:
         """Like `result`. If the task is cancelled, this still waits for the end of the call."""
         return call
 
-    async def shielded(self, work: Awaitable[Result]) -> Result:
+    async def shielded(self, work: Coroutine[Any, Any, Result]) -> Result:
         """Like `finished`, for a coroutine. Use it to clean up: anyio cancels every further
         `await` of a cancelled task, so that work needs a task of its own."""
         return await work
@@ -111,10 +108,13 @@ class Driver:
         return stopped.set
 
 
-def _anyio_shield() -> contextlib.AbstractContextManager[object]:
-    """Without it, anyio would cancel a waiting task again in each turn of the event loop."""
+async def _wait_uncancelled(event: asyncio.Event) -> None:
+    """Without its shield, anyio would cancel the wait again in each turn of the event loop."""
     scope = getattr(sys.modules.get("anyio"), "CancelScope", None)
-    return scope(shield=True) if scope else contextlib.nullcontext()
+    with scope(shield=True) if scope else contextlib.nullcontext():
+        while not event.is_set():
+            with contextlib.suppress(asyncio.CancelledError):
+                await event.wait()
 
 
 class _AsyncDriver(Driver):
@@ -124,16 +124,22 @@ class _AsyncDriver(Driver):
     async def finished(self, call: Any) -> Any:
         return await self.shielded(call)
 
-    async def shielded(self, work: Awaitable[Result]) -> Result:
-        running = asyncio.ensure_future(work, loop=event_loop())
+    async def shielded(self, work: Coroutine[Any, Any, Result]) -> Result:
         try:
-            return await asyncio.shield(running)
-        except asyncio.CancelledError:
-            with _anyio_shield():
-                while not running.done():
-                    with contextlib.suppress(asyncio.CancelledError, Exception):
-                        await asyncio.shield(running)
+            running = asyncio.ensure_future(work, loop=event_loop())
+        except RuntimeError:
+            work.close()
             raise
+        ended = asyncio.Event()
+        running.add_done_callback(lambda _: ended.set())
+        try:
+            await ended.wait()
+        except asyncio.CancelledError:
+            await _wait_uncancelled(ended)
+            if not running.cancelled():
+                running.exception()  # otherwise asyncio would log it
+            raise
+        return running.result()
 
     async def blocking(self, function: Callable[[], object]) -> None:
         await in_thread(function)

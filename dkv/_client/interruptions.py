@@ -2,15 +2,15 @@
 
 Ctrl-C, or a time limit that raises from a signal handler, arrives at the start of a Python
 function, at the end of a loop's body, or after a call of compiled code. That includes `finally`
-blocks, `__exit__`, and the code of `threading.Event` and `threading.Semaphore`, whose inner locks
-then stay locked. The client keeps working because it follows three rules:
+blocks, `__exit__`, and the code of events, semaphores and futures in Python's library, whose
+inner locks then stay locked. The client keeps working because it follows three rules:
 
 1. A call takes a connection out of its pool, and puts it back only after a complete exchange.
 2. Whatever else a call holds, it takes and frees within `finishing`, or it expires by itself.
 3. An object that outlasts a call, such as a watch, either changes its state in assignments with no
    call between them, or notices the interruption and starts over.
 
-For the cancellation of tasks, see `Driver.finished` in drivers.py.
+For the cancellation of tasks, see `Driver.shielded` in drivers.py.
 """
 
 import contextlib
@@ -19,10 +19,13 @@ import functools
 import threading
 import weakref
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar, cast
+from typing import Any, Generic, TypeVar, cast
 
 Result = TypeVar("Result")
 Method = TypeVar("Method", bound=Callable[..., Any])
+
+CTRL_C_S = 0.5
+"""On Windows, Ctrl-C does not end a wait for a socket or a lock. So a wait has parts this long."""
 
 
 async def finishing(work: Callable[[], Awaitable[Result]], end: Callable[[], object]) -> Result:
@@ -56,6 +59,33 @@ class Signal:
     def wait(self, seconds: float) -> bool:
         """Whether it was set within `seconds`."""
         return self._unset.acquire(timeout=min(seconds, threading.TIMEOUT_MAX))
+
+
+class Background(Generic[Result]):
+    """Calls a function in a new thread, like a thread pool with one future."""
+
+    def __init__(self, function: Callable[[], Result]) -> None:
+        self._ended = Signal()
+        self._results: list[Result] = []
+        self._failures: list[BaseException] = []
+        self._thread = threading.Thread(target=self._run, args=[function], name="dkv", daemon=True)
+        self._thread.start()
+
+    def _run(self, function: Callable[[], Result]) -> None:
+        try:
+            self._results.append(function())
+        except BaseException as error:
+            self._failures.append(error)
+        self._ended.set()
+
+    def result(self) -> Result:
+        """Waits for the function, and returns or raises what it has. Call it only once."""
+        while not self._ended.wait(CTRL_C_S):
+            pass
+        self._thread.join()
+        if self._failures:
+            raise self._failures.pop()
+        return self._results.pop()
 
 
 # ---- with statements ----

@@ -7,20 +7,19 @@ which no key has the prefix, and skips them (csrc/core/coordinator/listing.c).
 """
 
 import contextlib
+import functools
 import heapq
 import time
 import warnings
 from collections.abc import Callable, Generator, Iterator, Sequence
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from dkv import _core
 from dkv._client.encoding import LONG_STRING
+from dkv._client.interruptions import Background
 from dkv.errors import BusyError, DataLossError, Error, UnavailableError, WrongTypeError
 from dkv.errors import TimeoutError as DkvTimeoutError
-
-if TYPE_CHECKING:
-    from concurrent.futures import Future
 
 PAUSE_S = 0.05
 """Before a listing asks the replicas of a place again."""
@@ -170,23 +169,17 @@ class Pages:
 
     def pages(self, place: Place | None) -> Iterator[Page]:
         """All pages from `place` on."""
-        # Not at the top: this import fails when the main thread has ended, but other threads may
-        # still import this module then.
-        from concurrent.futures import ThreadPoolExecutor
-
-        thread = ThreadPoolExecutor(1)
-        coming: Future[Page] | None = thread.submit(self.page, place) if place else None
         try:
+            coming = self._begin_page(place)
             while coming:
                 page = coming.result()
-                coming = thread.submit(self.page, page.next) if page.next else None
-                if not coming:
-                    thread.shutdown()
+                coming = self._begin_page(page.next)
                 yield page
         finally:
             self._left = True  # ends the attempt to fetch another page
-            # The garbage collector may end an abandoned listing, and a join there can deadlock.
-            thread.shutdown(wait=False)
+
+    def _begin_page(self, place: Place | None) -> Background[Page] | None:
+        return Background(functools.partial(self.page, place)) if place else None
 
     def items(self, place: Place | None) -> Generator[Any, None, None]:
         """All items from `place` on."""
