@@ -229,6 +229,14 @@ class Exchange:
         while self._lines:
             self._pool.give_back(self._lines.popitem()[1].link)
 
+    def drop(self) -> None:
+        """Like `close`, after Ctrl-C: the connections are in an unknown state, so nobody gets them.
+        A notebook keeps the traceback, and with it this object."""
+        for _, _, flight, *_ in (*self._flights.values(), *self._ready):
+            flight.close()
+        for line in self._lines.values():
+            line.link.close()
+
     def turn(self, seconds: float, alarm: Any = None) -> None:
         """Sends, sleeps for `seconds` at most or until `alarm` can be read, and receives."""
         if self._pool.is_closed or self._pid != os.getpid():

@@ -222,10 +222,14 @@ class Session:
         """Waits for `n` flights, and returns the result or the error of each."""
         self.check_open()
         job, exchange = Job(flights, n), Exchange(self.pool)
-        exchange.start(job)
-        while job.left:  # after Ctrl-C, the connections are in an unknown state and are dropped
-            exchange.turn(math.inf)
-        exchange.close()
+        try:
+            exchange.start(job)
+            while job.left:
+                exchange.turn(math.inf)
+            exchange.close()
+        except BaseException:
+            exchange.drop()
+            raise
         return job.results
 
     def run(self, flight: Flight) -> Any:
