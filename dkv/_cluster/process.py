@@ -74,13 +74,17 @@ class Process(Runner):
 
     @property
     def pid(self) -> int | None:
-        if self._process is None or self._process.poll() is not None:
+        if self._process is None or self.exit_status is not None:
             return None
         return self._process.pid
 
     @property
     def exit_status(self) -> int | None:
-        return None if self._process is None else self._process.poll()
+        """Ctrl-C in `Popen.poll` can leave its lock held, so this avoids it while the node runs."""
+        if (process := self._process) is None:
+            return None
+        is_running = process.returncode is None and not _wait_for_change(process.pid, os.WNOHANG)
+        return None if is_running else process.poll()
 
     @property
     def state(self) -> State:
