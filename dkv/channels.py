@@ -13,7 +13,7 @@ from collections.abc import Generator, Iterable, Sequence
 from types import TracebackType
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from dkv import errors
+from dkv import _workers, errors
 from dkv._client.calls import key_bytes, key_text
 from dkv._client.client_port import Connection, Ports
 from dkv._client.drivers import Driver, complete
@@ -232,6 +232,7 @@ class _Shared(Unpicklable, Generic[_Item]):
     async def _wait(self) -> list[bytes] | None:
         deadline = time.monotonic() + self._timeout
         while not self._is_closed:
+            _workers.follow()
             await self._subscribe()
             if self._early:
                 return self._early.popleft()
