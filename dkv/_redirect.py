@@ -5,17 +5,28 @@ on them. Like the plugin, this module loads nothing of weight.
 """
 
 import weakref
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 
 if TYPE_CHECKING:
     from dkv.cluster import Cluster
 
 
+class Description(NamedTuple):
+    """What the clients in other processes know about the `dkv.Cluster` of a test."""
+
+    addresses: Mapping[str, str]
+    tls: str | None
+    users: bool
+
+
+AnyCluster: TypeAlias = "Cluster | Description"
+
+
 class Stage:
     """The lifetime of one `dkv_cluster` fixture, or the part of a test before and after it."""
 
-    def __init__(self, cluster: "Cluster | None" = None) -> None:
+    def __init__(self, cluster: "AnyCluster | None" = None) -> None:
         self.cluster = cluster
 
 

@@ -18,7 +18,6 @@ import json
 import os
 import threading
 import weakref
-from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -56,12 +55,9 @@ def apply(environment: Environment) -> None:
             os.environ[name] = value
 
 
-class _Description(NamedTuple):
-    """What clients need to know about the `dkv.Cluster` of a test."""
-
-    addresses: Mapping[str, str]
-    tls: str | None
-    users: bool
+def _described(cluster: _redirect.AnyCluster) -> _redirect.Description:
+    tls = str(cluster.tls) if cluster.tls else None
+    return _redirect.Description(cluster.addresses, tls, bool(cluster.users))
 
 
 class _Line(NamedTuple):
@@ -71,7 +67,7 @@ class _Line(NamedTuple):
     """None: they keep their own."""
 
     is_in_test: bool = False
-    cluster: _Description | None = None
+    cluster: _redirect.Description | None = None
     period: int = 0
     """0: this line begins a period."""
 
@@ -102,11 +98,7 @@ class Leader:
     def point_to(self, stage: _redirect.Stage) -> None:
         """Gives workers the environment that this process had at the start of the stage."""
         if (line := self._lines.get(stage)) is None:
-            cluster = stage.cluster and _Description(
-                stage.cluster.addresses,
-                str(stage.cluster.tls) if stage.cluster.tls else None,
-                bool(stage.cluster.users),
-            )
+            cluster = None if stage.cluster is None else _described(stage.cluster)
             line = _Line(present(_PASSED_ON), True, cluster)
             self._latest = self._lines[stage] = line._replace(period=self._append(line))
         else:
@@ -173,7 +165,7 @@ class _Worker:
                 line = _Line(*json.loads(file.read(size - start).splitlines()[-1]))
         except (OSError, ValueError):  # this worker has another user, or the line is unfinished
             return _Line(_BARRED, True)
-        return line._replace(cluster=line.cluster and _Description(*line.cluster))
+        return line._replace(cluster=line.cluster and _redirect.Description(*line.cluster))
 
     def _obey(self, line: _Line, size: int) -> None:
         period = str(line.period or size)

@@ -12,6 +12,7 @@ from dkv.errors import InvalidArgumentError
 if TYPE_CHECKING:
     from typing_extensions import TypeIs
 
+    from dkv._redirect import AnyCluster
     from dkv.cluster import Cluster
 
 PORTS = {"dkv": 7001, "redis": 6379, "rediss": 6379}
@@ -49,7 +50,7 @@ def is_cluster(seeds: object) -> "TypeIs[Cluster]":
     return isinstance(seeds, getattr(sys.modules.get("dkv.cluster"), "Cluster", ()))
 
 
-def belong_to(cluster: "Cluster", seeds: str) -> bool:
+def belong_to(cluster: "AnyCluster", seeds: str) -> bool:
     """Whether these addresses, or this URL, name only nodes of `cluster`."""
     named = re.sub(r"^\w+://(.*@)?|[/?].*|\s", "", seeds).replace("localhost:", "127.0.0.1:")
     return set(named.split(",")) <= set(cluster.addresses.values())

@@ -30,7 +30,8 @@ class _Current:
 
 def keep_current(base: type, names: Iterable[str]) -> None:
     """Gives the subclasses such descriptors, if this process is a worker."""
-    for kind in base.__subclasses__() if _workers.worker else ():
+    kinds: list[type] = base.__subclasses__() if _workers.worker else []
+    for kind in kinds:
         for name in names:
             if name not in vars(kind):
                 setattr(kind, name, _Current(base, name))

@@ -178,7 +178,7 @@ class Origin:
         target, settings = self.resolve()
         return Destination(target.seeds, settings, any(target.files))
 
-    def _has_foreign_credentials(self, cluster: "Cluster", seeds: str) -> bool:
+    def _has_foreign_credentials(self, cluster: _redirect.AnyCluster, seeds: str) -> bool:
         """Whether the client goes to a test's cluster, for which they cannot have been meant."""
         is_redirected = self.follows and addresses.belong_to(cluster, seeds)
         return is_redirected and (not cluster.tls or _redirect.stage is not self._first_stage)

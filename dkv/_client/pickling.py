@@ -13,7 +13,7 @@ import os
 import pickle
 from collections import OrderedDict
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from dkv._client import addresses
 from dkv._client.origin import Destination, Origin
@@ -23,8 +23,6 @@ from dkv.errors import InvalidArgumentError, UnavailableError
 if TYPE_CHECKING:
     from dkv import aio
     from dkv.client import Client
-
-_Client = TypeVar("_Client", bound="Client")
 
 _REUSED_MAX = 16
 
@@ -61,8 +59,8 @@ def _destination(client: "Client") -> Destination | None:
 
 
 def _copy(
-    kind: type[_Client], arguments: dict[str, Any], scripts: Scripts, is_closed: bool
-) -> _Client:
+    kind: "type[Client]", arguments: dict[str, Any], scripts: Scripts, is_closed: bool
+) -> "Client":
     client = kind._unconnected(Origin(**arguments))
     client._scripts, client._is_closed = scripts, is_closed
     return client

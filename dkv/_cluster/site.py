@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Generic, NamedTuple, TextIO, TypeVar
 
 from dkv import settings, tls
+from dkv._client.addresses import SEEDS_MAX as SEEDS_MAX
 from dkv._cluster import wheels
 from dkv._cluster.process import Remover
 from dkv._cluster.runner import Runner
@@ -24,7 +25,6 @@ from dkv._placement import first_ring, recipe, without_tokens
 from dkv.errors import InvalidArgumentError, LockedError, PreconditionError
 from dkv.ring import Member, Nodes, Ring
 
-SEEDS_MAX = 16  # addresses that a client or a new node gets
 OPTIONS = "# options"  # the line before the options in a configuration file
 
 Directory = str | os.PathLike[str]

@@ -116,6 +116,13 @@ def test_without(run):
 def test_credentials_for_the_real_cluster_are_ignored(run, dkv_cluster):
     assert run(functools.partial(nodes, tls="missing.pem", user="shop", password="secret")) == 3
 
+@pytest.fixture
+def refused(run):
+    pytest.raises(dkv.InvalidArgumentError, run, nodes)
+
+def test_a_simulated_world_leaves_workers_without_a_cluster(refused, dkv_world):
+    pass
+
 def test_a_variable_that_the_test_has_chosen_counts(dkv_cluster):
     with dkv.Cluster(2) as other:
         code = "import dkv; assert len(dkv.connect().nodes) == 2"
@@ -165,7 +172,8 @@ SLOW = ("fork", "spawn", "subprocess", "loky", "dask")
 @pytest.mark.parametrize(
     "kind", ["forkserver", *(pytest.param(kind, marks=pytest.mark.slow) for kind in SLOW)]
 )
-def test_workers_reach_the_real_cluster_only_in_tests_without_the_fixture(run_suite, kind):
+def test_workers_follow_each_test(run_suite, kind):
+    """They reach the real cluster only in the tests without the fixture."""
     assert "8 passed" in run_suite(SUITE, KIND=kind)
 
 
@@ -177,4 +185,4 @@ def test_each_process_of_xdist_leads_its_own_workers(run_suite):
 
 @pytest.mark.slow
 def test_workers_get_the_settings_that_suit_the_test(run_suite):
-    assert "4 passed" in run_suite(CHOICES)
+    assert "5 passed" in run_suite(CHOICES)
