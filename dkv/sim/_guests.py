@@ -11,13 +11,13 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from dkv import _redirect
-from dkv._client import pickling
+from dkv._client import addresses, pickling
 from dkv._client.on_demand import OnDemand
 from dkv._client.routes import Routes
 from dkv.errors import InvalidArgumentError
 from dkv.sim._guest import Guest
-from dkv.sim._patches import Patch
-from dkv.sim._scheduler import Scheduler, here
+from dkv.sim._patches import Patch, for_actors
+from dkv.sim._scheduler import Actor, Scheduler, here
 from dkv.sim._threads import strangers
 
 if TYPE_CHECKING:
@@ -146,6 +146,11 @@ def guards() -> Iterator[Patch]:
     def connecting(real: Any) -> Any:
         return lambda client: _take_in(client) or real(client)
 
+    def take_world(actor: Actor, real: Any, seeds: Any, *rest: Any) -> Any:
+        """`connect` takes the running world, as it takes a `Cluster`."""
+        return real("simulated:1" if seeds is actor.world() else seeds, *rest)
+
+    yield addresses, "of_host", for_actors(take_world)
     for name in ("_native", "_port", "_channels"):
         yield OnDemand, name, functools.partial(_Guarded, name)
     yield OnDemand, "_try_connecting", connecting
