@@ -210,9 +210,13 @@ class Connection:
         return False
 
 
+def _is_simulated(client: Any) -> bool:
+    return hasattr(type(client._native), "connect_port")
+
+
 def members_with_port(client: Any) -> list[Any]:
     """The nodes of a simulated world have a client port, but no address."""
-    is_simulated = hasattr(client._native, "connect_port")
+    is_simulated = _is_simulated(client)
     return [member for member in client.ring.members if member.plain or is_simulated]
 
 
@@ -260,8 +264,9 @@ class Ports:
 
     async def _reach(self, member: Any, deadline: float) -> Connection:
         """The gRPC port takes these connections too, if the client port has no TLS."""
-        if simulated := getattr(self._client._native, "connect_port", None):
-            connection: Connection = await simulated(member.id, self._driver, deadline)
+        if _is_simulated(self._client):
+            connect = self._client._native.connect_port
+            connection: Connection = await connect(member.id, self._driver, deadline)
             return connection
         try:
             return await self._connect(member.id, member.plain, NODE_NAME, deadline)

@@ -10,7 +10,6 @@ import contextlib
 import functools
 import heapq
 import time
-import warnings
 from collections.abc import Callable, Generator, Iterator, Sequence
 from enum import Enum, auto
 from typing import Any, NamedTuple
@@ -18,6 +17,7 @@ from typing import Any, NamedTuple
 from dkv import _core
 from dkv._client.encoding import LONG_STRING
 from dkv._client.interruptions import Background
+from dkv._warn import warn
 from dkv.errors import BusyError, DataLossError, Error, UnavailableError, WrongTypeError
 from dkv.errors import TimeoutError as DkvTimeoutError
 
@@ -282,7 +282,7 @@ def with_hint(items: Generator[Any, None, None], prefix: bytes) -> Generator[Any
             yield from items
             return
     text = prefix.decode(errors="replace")
-    warnings.warn(
+    warn(
         f"no key begins with {text!r}: a prefix needs no *, and match={text!r} takes a pattern",
-        stacklevel=2,
+        UserWarning,
     )
