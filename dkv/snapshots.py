@@ -28,6 +28,7 @@ from dkv._sequences import abbreviated
 from dkv._timeout import Seconds
 from dkv._transfer import _large, _parts, _streams
 from dkv._transfer._exports import Record
+from dkv._unpicklable import Unpicklable
 from dkv.results import NodeStatus
 from dkv.ring import Key
 
@@ -182,7 +183,7 @@ class _Keeper:
         self._taken.set()
 
 
-class Snapshot(Closing):
+class Snapshot(Closing, Unpicklable):
     """The keys of the client's database at one moment, made by `Client.snapshot`.
 
     It has every write that was confirmed at level "quorum" or "all" by then, none that began later,

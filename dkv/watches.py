@@ -10,12 +10,14 @@ from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Any, NamedTuple
 
+from dkv import _workers
 from dkv._client import encoding, large
 from dkv._client.calls import key_bytes, key_text
 from dkv._client.drivers import complete
 from dkv._client.waiting import NOTHING_SEEN, News, Waits
 from dkv._closing import Closing
 from dkv._timeout import Seconds, wait_seconds
+from dkv._unpicklable import Unpicklable
 from dkv.codecs import Codec, decoded
 from dkv.errors import (
     BusyError,
@@ -117,7 +119,7 @@ def _warn_of_patterns(named: dict[bytes, Any]) -> None:
             return
 
 
-class _Shared:
+class _Shared(Unpicklable):
     """The code that both kinds of watches share; see dkv._client.drivers.
 
     Each key is in `_due`, has a wait, or is in `_ready`. Its next wait begins only when the caller
@@ -174,6 +176,7 @@ class _Shared:
     async def _follow(self, seconds: float) -> Change | None:
         deadline, has_looked = time.monotonic() + seconds, False
         while not self._closed:
+            _workers.follow()
             if (index := self._choose()) is not None:
                 fetch = self._fetch_long if index in self._long else self._fetch_items
                 if await fetch(index):
