@@ -37,8 +37,13 @@ Environment = dict[str, str | None]
 
 _FILE, _PERIOD = "DKV_TEST_FILE", "DKV_TEST_PERIOD"
 _PASSED_ON = (*VARIABLES, "DKV_TEST_AVOIDS")
-_BARRED: Environment = {**dict.fromkeys(_PASSED_ON), "DKV_TEST_AVOIDS": "()"}
 _LINE_MAX = 1 << 17
+
+_BARRED: Environment = {
+    **dict.fromkeys(_PASSED_ON),
+    "DKV_CONNECT": "none",  # if it were unset, an application's .env file would fill it in
+    "DKV_TEST_AVOIDS": "(none)",
+}
 
 
 def present(names: tuple[str, ...] = VARIABLES) -> Environment:
@@ -84,7 +89,7 @@ class Leader:
         _become(self, None)
 
     def resume(self) -> None:
-        """For the child of a fork that runs a test, as with pytest-forked."""
+        """For plugins that run each test in the child of a fork."""
         _become(self, None)
 
     def free(self) -> None:

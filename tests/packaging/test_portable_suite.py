@@ -58,6 +58,13 @@ FORKS = (
     "python/test_fork.py",
     "python/test_contention.py::test_a_child",
     "python/test_frameworks.py",
+    "python/test_pytest_workers.py::test_workers_follow_each_test[fork]",
+    "python/test_pytest_workers.py::test_a_child_that_runs",
+)
+# The simulator that this suite borrows needs signals.
+WORLDS = (
+    "python/test_other_processes.py::test_the_clients_of_a_world",
+    "python/test_pytest_workers.py::test_workers_get_the_settings",
 )
 
 SUBJECTS = (
@@ -84,7 +91,7 @@ CLUSTER_FILES = [
 
 def run(directory, name, like_windows, tiers="not long and not release"):
     environment = portable_site.build(directory, like_windows=like_windows, runs_nodes=True)
-    left_out = [*CANNOT_APPLY, *(FORKS if like_windows else ())]
+    left_out = [*CANNOT_APPLY, *((*FORKS, *WORLDS) if like_windows else ())]
     command = [
         sys.executable,
         "-m",
@@ -101,7 +108,7 @@ def run(directory, name, like_windows, tiers="not long and not release"):
 
 
 def test_the_exceptions_name_tests_that_exist():
-    for name in (*CANNOT_APPLY, *FORKS, *(f"python/{file}" for file in OTHER_FILES)):
+    for name in (*CANNOT_APPLY, *FORKS, *WORLDS, *(f"python/{file}" for file in OTHER_FILES)):
         file, _, test = name.partition("::")
         assert test.partition("[")[0] in (ROOT / "tests" / file).read_text(), name
 

@@ -11,7 +11,7 @@ import dkv
 import support
 
 APP = """
-import asyncio, atexit, dkv
+import asyncio, atexit, os, dkv
 
 client, db = dkv.connect(timeout=60), dkv.aio.connect(timeout=60)
 sessions, kept = client.mapping("session:"), {}
@@ -35,6 +35,10 @@ async def add(key):
 def log_out():
     sessions.clear()
 
+def log_out_with_default(real):
+    os.environ.setdefault("DKV_CONNECT", real)
+    dkv.connect().mapping("session:").clear()
+
 def log_out_at_exit():
     atexit.register(log_out)
 
@@ -45,7 +49,7 @@ def close_and_log_out():
 SUITE = """
 import contextlib, os, uuid, app, dkv, pools, pytest
 
-KIND = os.environ["KIND"]
+KIND, REAL = os.environ["KIND"], os.environ["DKV_CONNECT"]
 
 @pytest.fixture(scope="session")
 def start():
@@ -71,6 +75,7 @@ def test_real_before(run):
 @pytest.fixture
 def outside(run):
     pytest.raises(dkv.InvalidArgumentError, run, app.log_out)
+    pytest.raises(dkv.InvalidArgumentError, run, app.log_out_with_default, REAL)
     yield
     pytest.raises(dkv.InvalidArgumentError, run, app.log_out)
 
@@ -116,6 +121,28 @@ def test_without(run):
 def test_credentials_for_the_real_cluster_are_ignored(run, dkv_cluster):
     assert run(functools.partial(nodes, tls="missing.pem", user="shop", password="secret")) == 3
 
+heard = []
+
+def listen():
+    client = dkv.connect(timeout=60)
+    heard.extend([client.subscribe("news", timeout=0), client.watch("absent", timeout=0)])
+
+def hear(index):
+    next(iter(heard[index]))
+
+@pytest.fixture(scope="session")
+def listeners():
+    with pools.pool("spawn") as first, pools.pool("spawn") as second:
+        first(listen), second(listen)
+        yield first, second
+
+def test_listening(listeners):
+    pass
+
+def test_subscriptions_and_watches_of_the_real_cluster_end(listeners, dkv_cluster):
+    for index, run in enumerate(listeners):
+        pytest.raises(dkv.PreconditionError, run, hear, index)
+
 @pytest.fixture
 def refused(run):
     pytest.raises(dkv.InvalidArgumentError, run, nodes)
@@ -134,6 +161,28 @@ OLD = dict(os.environ)
 def test_a_command_with_an_old_copy_of_the_environment(dkv_client):
     subprocess.run([sys.executable, "-m", "dkv", "put", "session:real", "x"], env=OLD, check=True)
     assert dkv_client["session:real"] == b"x"
+"""
+
+FORKING = """
+import os
+from _pytest.runner import runtestprotocol
+
+def pytest_runtest_protocol(item):
+    if not (child := os.fork()):
+        os._exit(any(report.failed for report in runtestprotocol(item, log=False)))
+    assert os.waitpid(child, 0)[1] == 0
+    return True
+"""
+EARLY = """
+import app, pytest
+
+@pytest.fixture
+def early():
+    app.sessions["early"] = b""
+
+def test(early, dkv_client):
+    assert "session:early" in dkv_client
+    app.log_out()
 """
 
 
@@ -185,4 +234,11 @@ def test_each_process_of_xdist_leads_its_own_workers(run_suite):
 
 @pytest.mark.slow
 def test_workers_get_the_settings_that_suit_the_test(run_suite):
-    assert "5 passed" in run_suite(CHOICES)
+    assert "7 passed" in run_suite(CHOICES)
+
+
+@pytest.mark.slow
+def test_a_child_that_runs_a_test_is_no_worker(run_suite, tmp_path):
+    """Some plugins fork for each test. Only the leader can set up the fixture early."""
+    (tmp_path / "conftest.py").write_text(FORKING)
+    run_suite(EARLY)
