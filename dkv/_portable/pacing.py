@@ -60,7 +60,7 @@ def _size_of(result: object) -> int:
 
 
 class _Paced:
-    """One request on its way through a window."""
+    """One request, from its wait for room to its result."""
 
     def __init__(self, session: Session, request: Request, ms: int, bulk: Bulk) -> None:
         self.session, self.request, self.bulk, self.ms = session, request, bulk, ms
