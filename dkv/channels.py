@@ -101,8 +101,9 @@ class _Channels:
                     f"a message has at most {LONG_MAX:,} bytes, not {len(command[2]):,}"
                 )
             deadline = time.monotonic() + timeout_ms / 1000
-            send = functools.partial(self._publish, command, deadline)
-            return await self._gate.run(send, timeout_ms / 1000, _give_up)
+            return await self._gate.run(
+                lambda: self._publish(command, deadline), timeout_ms / 1000, _give_up
+            )
         except errors.Error as error:
             error.outcome = error.outcome or "not applied"
             raise

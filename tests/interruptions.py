@@ -57,7 +57,8 @@ class Sweep:
         is_spared = any(code is threading.Thread.start.__code__ for code, *_ in frames[1:])
         point = tuple((id(code), at) for code, at, _ in frames[: self._depth])
         if is_spared or point in self._seen:
-            return _TRIGGER[number]
+            _TRIGGER[number]
+            return
         self._seen.add(point)
         self._is_armed, self._has_fired = False, True
         self.where = "\n".join(f"{code.co_filename}:{line}" for code, _, line in frames)

@@ -55,6 +55,11 @@ def failure(error: Exception) -> errors.Error:
 class Link:
     """Its methods raise `OSError`, `ValueError` or `dkv.Error`; then it must be closed."""
 
+    # The finalizer needs these two even if Ctrl-C has interrupted `__init__`.
+    socket: Any = None
+    race: Dial | None = None
+    """Takes the place of `socket` until that is connected."""
+
     def __init__(
         self,
         routes: Routes,
@@ -67,9 +72,6 @@ class Link:
         timeout_ms: int,
     ) -> None:
         self.address, self.method, self.pid = address, method, os.getpid()
-        self.socket: Any = None
-        self.race: Dial | None = None
-        """Takes the place of `socket` until that is connected."""
         self.is_open = self.takes_more_calls = False
         self.heard = 0.0
         """When the node has last sent something."""

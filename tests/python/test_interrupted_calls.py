@@ -5,12 +5,13 @@ import contextlib
 import functools
 import inspect
 import re
+import signal
 import threading
 import warnings
 
 import pytest
-from processes import wait_until
 from interruptions import CANCELLATIONS, Sweep, cancel_at_new_point, new_tag
+from processes import wait_until
 
 import dkv
 from dkv import _net
@@ -26,7 +27,8 @@ OPTIONS = {"timeout": PATIENCE_S, "max_value": "2MiB"}
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     directory = tmp_path_factory.mktemp("cluster")
-    with dkv.Cluster(1, durability="memory", directory=directory) as cluster:
+    node = dkv.Member("n1", token_indices=(0,))  # the portable client is slow to build a ring
+    with dkv.Cluster([node], durability="memory", directory=directory) as cluster:
         yield cluster
 
 
@@ -258,6 +260,32 @@ def test_the_next_call_works_after_ctrl_c_on_any_path(client, call):
     sweep_over(client, call, depth=2)
 
 
+@cases((), lambda kind, _: kind == "compiled")
+def test_no_call_gets_the_late_reply_to_an_interrupted_one(cluster, client, call):
+    """The node is paused, so Ctrl-C finds the call waiting, perhaps in compiled code."""
+    has_come = threading.Event()
+
+    def handle(*_):
+        has_come.set()
+        raise KeyboardInterrupt
+
+    def press_and_resume():
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        has_come.wait(PATIENCE_S)
+        cluster.resume("n1")
+
+    complete(call(client, new_tag()))
+    cluster.pause("n1")
+    user = threading.Timer(0.05, press_and_resume)
+    with Sweep(1).installed():
+        signal.signal(signal.SIGINT, handle)
+        with pytest.raises(KeyboardInterrupt):
+            user.start()
+            complete(call(client, new_tag()))
+        user.join()
+    complete(call(client, new_tag()))
+
+
 def test_a_lazy_client_connects_after_ctrl_c(cluster):
     with Sweep(1).installed() as sweep:
         for tag in sweep:
@@ -396,6 +424,34 @@ def test_a_lock_is_free_when_its_cancelled_task_has_ended(cluster, kind_of_clien
             assert await db.ttl(name, read="quorum") < 1
 
     cancel_everywhere(cluster, cancellation, hold, check)
+
+
+@pytest.mark.parametrize("cancellation", CANCELLATIONS)
+@pytest.mark.parametrize(("follow", "send"), [("watch", "put"), ("subscribe", "publish")])
+def test_a_cancelled_wait_loses_no_news(cluster, kind_of_client, cancellation, follow, send):
+    async def work(news):
+        seen, values = set(), []
+
+        async def take():
+            values.append((await anext(news)).value)
+
+        if follow == "watch":
+            await anext(news)  # the absent key
+        for _ in range(10):
+            sending = getattr(db, send)(name, tag := new_tag())
+            await cancel_at_new_point(CANCELLATIONS[cancellation], take, seen)
+            await sending
+            if not values:
+                await take()
+            assert values.pop() == tag
+        assert seen
+
+    async def main():
+        async with db:
+            await within(getattr(db, follow)(name, timeout=PATIENCE_S), work)
+
+    db, name = dkv.aio.connect(cluster, **OPTIONS), new_tag()
+    asyncio.run(main())
 
 
 # ---- trio ----
