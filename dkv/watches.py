@@ -4,7 +4,6 @@ import functools
 import hashlib
 import math
 import time
-import warnings
 from collections import deque
 from collections.abc import Callable, Sequence
 from types import TracebackType
@@ -18,6 +17,7 @@ from dkv._client.waiting import NOTHING_SEEN, News, Waits
 from dkv._closing import Closing
 from dkv._timeout import Seconds, wait_seconds
 from dkv._unpicklable import Unpicklable
+from dkv._warn import warn
 from dkv.codecs import Codec, decoded
 from dkv.errors import (
     BusyError,
@@ -112,9 +112,9 @@ def _warn_of_patterns(named: dict[bytes, Any]) -> None:
     """Keys of arbitrary bytes contain stars by chance."""
     for key, name in named.items():
         if "*" in name if isinstance(name, str) else key.endswith(b":*"):
-            warnings.warn(
+            warn(
                 f"a watch takes no pattern: this one follows only the key {key_text(key)}",
-                stacklevel=4,
+                UserWarning,
             )
             return
 

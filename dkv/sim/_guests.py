@@ -89,7 +89,8 @@ class Guests:
         """Ends all visits."""
         while self._visitors:
             client, former = self._visitors.pop()
-            vars(client)["_native"].session.is_closed = True
+            if world_of(client):  # Ctrl-C may have ended `move_in`
+                vars(client)["_native"].session.is_closed = True
             client.__dict__ = former
 
 
