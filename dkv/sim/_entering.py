@@ -1,9 +1,13 @@
 """Puts together what makes a thread run in a world. Only programs need these imports."""
 
 import contextlib
+import os
+import random
+import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from dkv.sim import _imported_names
 from dkv.sim._calls import wrappers
 from dkv.sim._guests import against_pickling, guards
 from dkv.sim._patches import Patches
@@ -17,6 +21,11 @@ WRAPPERS = Patches([*wrappers(), against_pickling()])
 
 SUBSTITUTES = Patches([*substitutes(), *guards()])
 """In effect while a thread is inside a world."""
+
+
+def imported_names() -> contextlib.AbstractContextManager[None]:
+    """For a program that has entered a world; see _imported_names.py."""
+    return _imported_names.replaced(SUBSTITUTES.of_modules(time, random, os))
 
 
 @contextlib.contextmanager

@@ -2,10 +2,12 @@
 
 import asyncio
 import functools
+import threading
 from collections.abc import Callable
 from typing import Any, NoReturn
 
 from dkv.sim._scheduler import Scheduler, here
+from dkv.sim._threads import strangers
 
 
 def refuse_network(*_: object, **__: object) -> NoReturn:
@@ -66,7 +68,9 @@ class Loop(asyncio.BaseEventLoop):
             self.call_soon(call)
 
     def _write_to_self(self) -> None:
-        """`select` sees new callbacks by itself."""
+        """`select` sees new callbacks by itself. A plain thread's come at any simulated time."""
+        if threading.current_thread() in strangers:
+            self.scheduler.failure = self.scheduler.failure or self.scheduler.refuse_thread()
 
     def _watch(self, writes: bool, socket: Any, callback: Any, *arguments: Any) -> None:
         if not hasattr(socket, "is_ready"):

@@ -36,6 +36,11 @@ class Patches:
                     self._made[i] = found, substitute
                 setattr(owner, name, substitute)
 
+    def of_modules(self, *modules: object) -> dict[int, Any]:
+        """The substitutes in these modules, by the ids of their originals."""
+        pairs = zip(self._patches, self._made, strict=True)
+        return {id(former): new for (owner, *_), (former, new) in pairs if owner in modules}
+
     def release(self) -> None:
         """Restores the originals. An attribute that the program has replaced stays as it is."""
         with self._mutex:

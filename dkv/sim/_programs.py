@@ -133,18 +133,21 @@ class Programs:
         address they name. The module `time`, `random`, `os.urandom` and what builds on them follow
         the seed. `asyncio.run`, `ThreadPoolExecutor` and `spawn` run things side by side, in an
         order that the seed chooses. All of this ends with the block, and other threads never see
-        it.
+        it. `datetime.now` stays real, and so do the generators of NumPy.
 
         Raises `RuntimeError` for what would not repeat: a call from a plain thread, a real socket,
         or a `threading.Lock` that is held during a call while another task wants it. So does a
         program that has not ended after an hour of simulated time.
         """
+        from dkv.sim._entering import imported_names
+
         if here.actor or self._scheduler.has_host:
             raise PreconditionError("a simulated world is running already; worlds cannot be nested")
         with contextlib.ExitStack() as block:
             self._scheduler.owner, self._scheduler.refusal = threading.current_thread(), None
             block.enter_context(_watchdog.interruptible())
             block.enter_context(self._entered())
+            block.enter_context(imported_names())
             block.enter_context(self._ending_actors())
             self._block = block.pop_all()
         return self._world

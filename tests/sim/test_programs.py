@@ -14,6 +14,7 @@ import time
 import uuid
 import weakref
 from concurrent.futures import ThreadPoolExecutor
+from time import sleep
 
 import pytest
 
@@ -249,7 +250,8 @@ def test_clocks_and_random_numbers_follow_the_seed():
     def observe(seed):
         with new_world(seed):
             began = time.monotonic_ns()
-            time.sleep(90)
+            time.sleep(30)
+            sleep(60)
             assert time.monotonic_ns() - began == 90 * 10**9
             return time.time(), time.perf_counter(), *draw()
 
@@ -260,7 +262,7 @@ def test_clocks_and_random_numbers_follow_the_seed():
 
 def test_everything_is_real_again_after_an_exception():
     def originals():
-        return time.sleep, time.time, os.urandom, threading.Thread.start, random.getstate()
+        return sleep, time.sleep, time.time, os.urandom, threading.Thread.start, random.getstate()
 
     before = originals()
     with pytest.raises(KeyboardInterrupt), new_world():
@@ -319,6 +321,16 @@ def test_a_plain_thread_gets_an_error(cluster3):
         for call in (lambda: client.get("key"), lambda: real.get("key"), dkv.connect):
             errors += in_plain_thread(call)
     assert ["plain thread" in str(error) for error in errors] == [True] * 4
+
+
+def test_a_plain_thread_that_wakes_an_event_loop_gets_the_block_an_error():
+    async def main():
+        loop, done = asyncio.get_running_loop(), asyncio.Event()
+        assert not in_plain_thread(lambda: loop.call_soon_threadsafe(done.set))
+        await done.wait()
+
+    with pytest.raises(RuntimeError, match="plain thread"), new_world():
+        asyncio.run(main())
 
 
 def test_real_sockets_get_an_error():
