@@ -138,6 +138,19 @@ class World:
     def list_keys(
         self, node: int, token: int, tag: int, prefix: bytes, database: int, /, *flags: bool
     ) -> bytes: ...
+    def snapshot(
+        self,
+        node: int,
+        action: int,
+        handle: bytes,
+        database: int,
+        key: bytes,
+        token: int,
+        tag: int,
+        with_values: bool,
+        /,
+    ) -> bytes: ...
+    def discard(self) -> None: ...
     def cut_client(self, client: int, node: int, ways: int, /) -> None: ...
     def client_cuts(self, client: int, node: int, /) -> int: ...
     def connect(self, client: int, node: int, /) -> int: ...

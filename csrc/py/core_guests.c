@@ -3,6 +3,8 @@
 #define PY_SSIZE_T_CLEAN /* for the lengths of `y#` */
 #include "py/core_world.h"
 
+#include <stdio.h>
+
 #include "base/err.h"
 #include "sim/reach.h"
 #include "value/request.h"
@@ -133,6 +135,53 @@ PyObject *dkv_core_world_list_keys(PyObject *object, PyObject *args) {
                           ? none_or_raise(object, err ? err : page.err)
                           : dkv_core_bytes_new((dkv_slice){page.encoded.data, page.encoded.len});
     dkv_sim_page_free(&page);
+    return reply;
+}
+
+typedef struct snapshot_answer {
+    bool has_come;
+    int err;
+    char why[DKV_DETAIL_MAX];
+    dkv_buf page;
+} snapshot_answer;
+
+static void copy_answer(void *user, uint32_t id, const dkv_reply *reply) {
+    (void)id;
+    snapshot_answer *answer = user;
+    answer->has_come = true;
+    answer->err = reply->err;
+    if (reply->err && reply->detail.len) {
+        snprintf(answer->why, sizeof answer->why, "%.*s", (int)reply->detail.len,
+                 (const char *)reply->detail.data);
+    }
+    if (!reply->err && reply->page) answer->err = dkv_wire_put_page(&answer->page, reply->page);
+}
+
+/* A node answers in time unless it ends, and then it never does. */
+PyObject *dkv_core_world_snapshot(PyObject *object, PyObject *args) {
+    unsigned node;
+    unsigned long long token, tag;
+    int action, with_values;
+    dkv_snapshot_request request = {.is_admin = true};
+    if (!PyArg_ParseTuple(args, "IiO&bO&KKp:snapshot", &node, &action, dkv_core_to_slice,
+                          &request.handle, &request.database, dkv_core_to_slice, &request.key,
+                          &token, &tag, &with_values) ||
+        check_node(object, node)) {
+        return NULL;
+    }
+    request.action = (dkv_snapshot_action)action;
+    request.from = (dkv_key_hash){token, tag};
+    request.with_values = with_values;
+    dkv_world *world = ((world_object *)object)->world;
+    snapshot_answer answer = {.err = DKV_ERR_UNAVAILABLE};
+    bool waits = dkv_world_snapshot(world, (uint16_t)node, 1, &request, copy_answer, &answer);
+    while (waits && !answer.has_come && dkv_world_is_running(world, (uint16_t)node)) {
+        waits = dkv_world_run_some(world, INT64_MAX, DKV_WORLD_NO_OP, 1);
+    }
+    PyObject *reply =
+        answer.err ? dkv_py_raise(errors_of(object), answer.err, *answer.why ? answer.why : NULL)
+                   : dkv_core_bytes_new((dkv_slice){answer.page.data, answer.page.len});
+    dkv_buf_free(&answer.page);
     return reply;
 }
 

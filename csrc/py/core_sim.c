@@ -30,6 +30,7 @@ static PyObject *wrap(PyTypeObject *type, dkv_world *world) {
         return NULL;
     }
     self->world = world;
+    self->last_counts = NULL;
     self->busy = false;
     return (PyObject *)self;
 }
@@ -73,6 +74,7 @@ static PyObject *world_new(PyTypeObject *type, PyObject *args, PyObject *keyword
 static void world_dealloc(PyObject *object) {
     PyTypeObject *type = Py_TYPE(object);
     dkv_world_del(((world_object *)object)->world);
+    Py_XDECREF(((world_object *)object)->last_counts);
     PyObject_Free(object);
     Py_DECREF(type);
 }
@@ -460,6 +462,8 @@ static PyObject *world_trace(PyObject *object, PyObject *first_object) {
 /* (now, ops, messages, events, trace hash) */
 static PyObject *world_counts(PyObject *object, PyObject *unused) {
     (void)unused;
+    PyObject *last = ((world_object *)object)->last_counts;
+    if (last) return Py_NewRef(last);
     dkv_world *world = world_of(object);
     if (!world) return NULL;
     dkv_sim_counts counts = dkv_world_counts(world);
@@ -467,6 +471,14 @@ static PyObject *world_counts(PyObject *object, PyObject *unused) {
                          (unsigned long long)dkv_world_ops(world),
                          (unsigned long long)counts.messages, (unsigned long long)counts.events,
                          (unsigned long long)dkv_world_trace(world)->hash);
+}
+
+static PyObject *world_discard(PyObject *object, PyObject *unused) {
+    world_object *self = (world_object *)object;
+    if (!world_of(object) || !(self->last_counts = world_counts(object, unused))) return NULL;
+    dkv_world_del(self->world);
+    self->world = NULL;
+    return Py_NewRef(Py_None);
 }
 
 static PyObject *world_epoch(PyObject *object, PyObject *unused) {
@@ -684,6 +696,9 @@ static PyMethodDef world_methods[] = {
     {"list_keys", dkv_core_world_list_keys, METH_VARARGS,
      "list_keys($self, node, token, tag, prefix, database, /, *flags)\n--\n\nReturns an encoded "
      "ListKeysReply."},
+    {"snapshot", dkv_core_world_snapshot, METH_VARARGS,
+     "snapshot($self, node, action, handle, database, key, token, tag, with_values, /)\n--\n\n"
+     "Returns an encoded ListKeysReply."},
     {"cut_client", dkv_core_world_cut_client, METH_VARARGS,
      "cut_client($self, client, node, ways, /)\n--\n\nSee csrc/simulator/sim/reach.h."},
     {"client_cuts", dkv_core_world_client_cuts, METH_VARARGS,
@@ -768,6 +783,8 @@ static PyMethodDef world_methods[] = {
      "trace($self, first, /)\n--\n\nReturns the trace from entry `first` on."},
     {"counts", world_counts, METH_NOARGS,
      "counts($self, /)\n--\n\nReturns (now, ops, messages, events, trace hash)."},
+    {"discard", world_discard, METH_NOARGS,
+     "discard($self, /)\n--\n\nFrees the world. Only `counts` works afterwards."},
     {"epoch", world_epoch, METH_NOARGS,
      "epoch($self, /)\n--\n\nReturns the epoch of the cluster map."},
     {"map", world_map, METH_NOARGS,

@@ -11,9 +11,10 @@
 #define PART_EVENTS 5000u /* between two checks for signals: some tens of milliseconds */
 
 typedef struct world_object {
-    PyObject base; /* the same as PyObject_HEAD */
-    dkv_world *world;
-    bool busy; /* a thread runs it without the GIL */
+    PyObject base;         /* the same as PyObject_HEAD */
+    dkv_world *world;      /* NULL after `discard` */
+    PyObject *last_counts; /* only after `discard` */
+    bool busy;             /* a thread runs it without the GIL */
 } world_object;
 
 static inline const dkv_py_errors *errors_of(PyObject *object) {
@@ -24,11 +25,14 @@ static inline const dkv_cluster_map *map_of(const world_object *self) {
     return dkv_world_machines(self->world);
 }
 
-/* Returns the world, or NULL with an exception set if another thread is running it. */
+/* Returns the world, or NULL with an exception set if it is gone or another thread is running it.
+ */
 static inline dkv_world *world_of(PyObject *object) {
     const world_object *self = (world_object *)object;
-    if (!self->busy) return self->world;
-    PyErr_SetString(PyExc_RuntimeError, "another thread is using this world");
+    if (self->world && !self->busy) return self->world;
+    PyErr_SetString(PyExc_RuntimeError,
+                    self->busy ? "another thread is using this world"
+                               : "explore has freed the nodes of this world: run its seed again");
     return NULL;
 }
 
@@ -77,6 +81,7 @@ PyObject *dkv_core_world_answer(PyObject *object, PyObject *number);
 PyObject *dkv_core_world_ended(PyObject *object, PyObject *numbers);
 PyObject *dkv_core_world_advance(PyObject *object, PyObject *end);
 PyObject *dkv_core_world_list_keys(PyObject *object, PyObject *args);
+PyObject *dkv_core_world_snapshot(PyObject *object, PyObject *args);
 PyObject *dkv_core_world_cut_client(PyObject *object, PyObject *args);
 PyObject *dkv_core_world_client_cuts(PyObject *object, PyObject *args);
 

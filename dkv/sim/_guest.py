@@ -36,7 +36,13 @@ _LISTING = (
     *("token", "tag", "prefix", "database", "with_values", "with_gaps", "with_sizes"),
     *("one_token", "any_type", "any_size", "if_current"),
 )
-"""The fields of a ListKeysRequest, in the order of the arguments of `_core.World.list_keys`."""
+_SNAPSHOT = ("action", "snapshot", "database", "key", "token", "tag", "with_values")
+_CALLS = {
+    "KV/ListKeys": ("list_keys", "ListKeysRequest", _LISTING),
+    "KV/ListDatabase": ("list_keys", "ListKeysRequest", _LISTING),
+    "KV/Snapshot": ("snapshot", "SnapshotRequest", _SNAPSHOT),
+}
+"""The method of `_core.World`, the request, and its fields in the order of the arguments."""
 
 _Flying = tuple[Job, int, Flight, Callable[[], object]]
 """A flight with its job, its index there, and what to do when the job has ended."""
@@ -114,12 +120,14 @@ class GuestSession:
 
     def call(self, node: str, method: str, request: bytes, reply: str, timeout_ms: int) -> Flight:
         """The flight of a call to one node."""
-        if not method.startswith("KV/List"):
-            raise NotImplementedError(f"the nodes of a simulated world do not serve {method}")
-        native, index = self.scheduler.native, self.world._index[node]
+        if method not in _CALLS:
+            raise errors.PreconditionError(f"the nodes of a simulated world do not serve {method}")
+        name, message, fields = _CALLS[method]
+        asked = proto.completed(message, proto.decode(message, request))
+        asked["action"] = proto.decode(message, request).get("action")  # as a number
         yield from self._reach(node, timeout_ms)
-        asked = proto.completed("ListKeysRequest", proto.decode("ListKeysRequest", request))
-        return proto.decode(reply, native.list_keys(index, *(asked[name] for name in _LISTING)))
+        serve = getattr(self.scheduler.native, name)
+        return proto.decode(reply, serve(self.world._index[node], *map(asked.get, fields)))
 
     def status(self, node: str, timeout_ms: int) -> Flight:
         """The flight of a request for a node's status."""
@@ -179,8 +187,11 @@ class GuestSession:
                 return
             except StopIteration as end:
                 job.results[index] = end.value
-            except Exception as error:
+            except errors.Error as error:
                 job.results[index] = error
+            except Exception as error:  # it would hit whichever actor is running the world
+                job.results[index] = errors.InternalError(repr(error))
+                job.results[index].__cause__ = error
             job.left -= 1
             if not (following := next(job.waiting, None)):
                 break

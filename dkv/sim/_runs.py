@@ -23,7 +23,7 @@ class Run:
     error: Exception
     """What the program has raised, with its traceback."""
     world: "World"
-    """As the program has left it."""
+    """As the program has left it. After the first 20 failures, its nodes are freed."""
     repeats: bool | None = None
     """Whether a second run with this seed had the same events. Only the first failure gets one."""
 

@@ -5,7 +5,6 @@ import functools
 import gc
 import sys
 import time
-import weakref
 from collections.abc import Callable, Iterable, Iterator, Sized
 from typing import Any
 
@@ -22,8 +21,8 @@ Program = Callable[[World], Any]
 QUIET_S = 2.0
 """An exploration shows its progress after this time."""
 
-GARBAGE_MAX = 20
-"""The garbage collector does not see the memory of a world. So many may wait for it."""
+WORLDS_KEPT = 20
+"""Later failed runs keep only their logs, because each world has some megabytes."""
 
 
 def explore(
@@ -73,21 +72,18 @@ def explore(
         seeds = range(seeds)
     new_world = functools.partial(World, **{"nodes": 3, "in_sync": True, "trace": False} | options)
     failed = Runs()
-    garbage: weakref.WeakSet[World] = weakref.WeakSet()
-    with _prepared(), _Progress(seeds, failed, progress) as shown:
+    with _prepared(), _collector() as collect, _Progress(seeds, failed, progress) as shown:
         for seed in seeds:
-            if run := _failure_in(world := new_world(seed=seed), program):
+            if run := _failure_in(new_world(seed=seed), program):
                 failed.append(run)
                 if len(failed) == 1:
                     _check_repetition(run, new_world(seed=seed), program)
-            else:
-                garbage.add(world)
+                elif len(failed) > WORLDS_KEPT:
+                    run.world._native.discard()
             shown.advance()
             if run and stop:
                 break
-            if len(garbage) > GARBAGE_MAX:
-                gc.collect()
-                garbage.clear()
+            collect(run is not None)
     return failed
 
 
@@ -106,6 +102,25 @@ def _prepared() -> Iterator[None]:
     finally:
         asyncio._set_running_loop(loop)
         WRAPPERS.release()
+
+
+@contextlib.contextmanager
+def _collector() -> Iterator[Callable[[bool], None]]:
+    """Yields a function that frees a world, whose size the garbage collector does not see.
+
+    That is quick if the collector skips the objects that stay: the older ones, and failed runs.
+    """
+
+    def collect(keeps_more: bool) -> None:
+        gc.collect()
+        if keeps_more:
+            gc.freeze()
+
+    try:
+        gc.freeze()
+        yield collect
+    finally:
+        gc.unfreeze()
 
 
 def _failure_in(world: World, program: Program) -> Run | None:

@@ -53,6 +53,7 @@ LANGUAGES = {
     "docs/reference/grpc.md": {"sh", "python"},  # tests/foreign/test_grpcio.py
     "docs/reference/addresses.md": {"text"},  # tests/cluster/test_addresses.py
     "docs/reference/notifications.md": {"text"},  # tests/redis/test_notifications.py
+    "docs/reference/pytest.md": {"python"},
     "docs/reference/python.md": {"python"},
     "docs/reference/redis-queues.md": {"python"},  # tests/redis/test_redis.py
     "docs/reference/redis-transactions.md": {"python"},  # tests/redis/test_redis.py
@@ -97,6 +98,12 @@ def test_no_example_is_left_out():
 def test_examples_with_their_own_cluster(page):
     for example in blocks(page, "python"):
         exec(example, {})
+
+
+def test_the_test_for_the_simulator_passes():
+    names = {}
+    exec(*blocks("docs/reference/pytest.md", "python"), names)
+    assert dkv.sim.explore(names["test_an_order_is_charged_once"], 20) == []
 
 
 @pytest.mark.parametrize(

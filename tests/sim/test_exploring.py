@@ -9,13 +9,14 @@ import subprocess
 import sys
 import threading
 import time
+import weakref
 from pathlib import Path
 
 import pytest
 import sim_programs as programs
 
 import dkv
-from dkv.sim import explore
+from dkv.sim import explore, exploring
 
 pytestmark = pytest.mark.filterwarnings("ignore:the lock 'lock' has ended")
 
@@ -99,6 +100,22 @@ def test_a_run_that_does_not_repeat_gives_a_warning():
     with pytest.warns(RuntimeWarning, match="seed 3 .* depends on more than its seed"):
         failed = explore(program, [3, 4])
     assert [(run.seed, run.repeats) for run in failed] == [(3, False), (4, None)]
+
+
+def test_only_the_first_failed_runs_keep_their_nodes(monkeypatch):
+    def program(world):
+        worlds.add(world)
+        world.client().put("key", "value")
+        world.cycle = world
+        assert world.seed > 2 and len(worlds) == 4
+
+    monkeypatch.setattr(exploring, "WORLDS_KEPT", 2)
+    worlds = weakref.WeakSet()
+    _, kept, freed = explore(program, 6)
+    assert kept.world.get("key") == b"value"
+    assert freed.world.trace_hash and "put" in str(freed)
+    with pytest.raises(RuntimeError, match="run its seed again"):
+        freed.world.get("key")
 
 
 def test_a_plain_thread_fails_the_run_even_if_it_hides_its_error():

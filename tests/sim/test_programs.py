@@ -43,6 +43,9 @@ def use_everything(client):
         assert next(changes).value == b"2"
         client.increment("stock")
         assert next(changes).value == b"3"
+    with client.snapshot() as moment:
+        client.increment("stock")
+        assert (moment.get("stock"), len(list(moment.keys("key ")))) == (b"3", 300)
     computed = []
 
     @client.memoize(name="square", ttl=10)
