@@ -51,7 +51,7 @@ def rows_of(
     following = {id(row): after.time for row, after in itertools.pairwise(rows)}
     ends = []
     for call, row in zip(calls, firsts, strict=True):
-        text, is_slow = _request(call), call.start + SLOW_S <= row.until < math.inf
+        text, is_slow = request(call), call.start + SLOW_S <= row.until < math.inf
         if is_slow and following.get(id(row), math.inf) < row.until:
             row.text, text = f"{text} ...", f"... {text}"
             ends.append(row := Row(row.until, "call", "", call.client))
@@ -70,7 +70,8 @@ def _duration(seconds: float) -> str:
     return f"{seconds:,.1f} s" if seconds >= 1 else f"{1000 * seconds:.0f} ms"
 
 
-def _request(call: Call) -> str:
+def request(call: Call) -> str:
+    """The call as the program has written it."""
     key = f"'{call.key}'" if call.key else ""
     return f"{call.name}({', '.join(filter(None, (key, call.arguments)))})"
 
@@ -98,7 +99,7 @@ def _unknown_outcomes(calls: list[Call]) -> Iterator[tuple[Call, str]]:
     """Writes that may have been applied, and the same calls after them."""
     unknown: dict[tuple[int, str], Call] = {}
     for call in calls:
-        same = call.client, _request(call)
+        same = call.client, request(call)
         if (first := unknown.get(same)) and _end_of(first) <= call.start:
             yield call, f"repeats the call from {first.start:.3f} s, whose outcome is unknown"
             if call.outcome != "not applied":

@@ -82,6 +82,23 @@ class Timeline:
         return Picture(width, tops[-1] + 8, (0, 0), [], boxes, [one for one in texts if one.text])
 
 
+class HasTimeline:
+    """The base class of objects that print and display as their timeline."""
+
+    def timeline(self) -> Timeline:
+        """The calls and their outcomes."""
+        raise NotImplementedError
+
+    def __repr__(self) -> str:
+        return repr(self.timeline())
+
+    def _repr_svg_(self) -> str:
+        return self.timeline()._repr_svg_()
+
+    def _repr_png_(self) -> tuple[bytes, dict[str, int]] | None:
+        return self.timeline()._repr_png_()
+
+
 def _marks(rows: list[Row], tops: list[int], lanes: dict[int, int]) -> list[Box]:
     """A dot for each event, and a bar from it to the last event before its end."""
     bars, dots = [], []

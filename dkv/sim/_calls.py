@@ -32,8 +32,9 @@ from dkv import (
 )
 from dkv._client import collection, memoize
 from dkv._client.interruptions import _Exit
+from dkv._history.recording import Recorded
+from dkv._views.calls import Call, brief_arguments
 from dkv.sim._guests import client_of, world_of
-from dkv.sim._log import Call, brief_arguments
 from dkv.sim._patches import Patch
 from dkv.sim._scheduler import here
 
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
     from dkv.sim.world import World
 
 _CLASSES: tuple[type, ...] = (
-    *(client.Client, aio.Client, snapshots.Snapshot, aio.Snapshot),
+    *(client.Client, aio.Client, Recorded, snapshots.Snapshot, aio.Snapshot),
     *(updates.Lock, updates.AsyncLock, updates.Counter, updates.AsyncCounter),
     *(hashes.Hash, hashes.AsyncHash, lists.List, lists.AsyncList, sets.Set, sets.AsyncSet),
     *(sorted_sets.SortedSet, sorted_sets.AsyncSortedSet),
@@ -104,6 +105,8 @@ class _Logged:
     def _begin(self) -> Call:
         world = self.world
         number = world._guests.number_of(client_of(self._user)._origin)
+        if actor := here.actor:
+            actor.clients.add(number)
         return world._log.add_call(number, self._name, self._key, self._arguments, world.time)
 
     def _end(self, call: Call, result: object, error: BaseException | None = None) -> None:

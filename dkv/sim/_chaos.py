@@ -93,7 +93,8 @@ class Chaos:
             return bool
         actor: Any = self._random.choice(actors)
         actor.is_stalled = True
-        world._log.add_fault("stall", actor.name, world.time)
+        clients = ", ".join(f"client {number}" for number in sorted(actor.clients)[:5])
+        world._log.add_fault("stall", actor.name + f" ({clients})" * bool(clients), world.time)
 
         def go_on() -> None:
             actor.is_stalled = False

@@ -1,22 +1,17 @@
 """What the clients of a world have called, and which faults it has had.
 
-The records hold only numbers and short texts. Times are seconds of the world, like `World.time`.
+Times are seconds of the world, like `World.time`.
 """
 
 import functools
-import re
-import reprlib
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
 from typing import Any, TypeVar, cast
 
-from dkv.errors import Error, Outcome
+from dkv._views.calls import Call, Fault, brief_key
 
 RECORDS_MAX = 10_000
 """A log keeps so many of the latest calls, and as many faults."""
-
-TEXT_MAX = 80
 
 Method = TypeVar("Method", bound=Callable[..., Any])
 
@@ -32,52 +27,6 @@ _LASTING = {name for names in _ENDED_BY.values() for name in names} | {"stall"}
 _REPAIRS = _ENDED_BY.keys() - _LASTING
 
 
-@dataclass(slots=True)
-class Call:
-    """One call of a client, as the program has made it. It may have needed several requests."""
-
-    client: int
-    """Counts from 1, like `Operation.client`."""
-    name: str
-    """Such as "increment", "lock.acquire" or "list.append"."""
-    key: str
-    """Empty if the call has no key, or several."""
-    arguments: str
-    """The others, such as "5, ttl=60"."""
-    start: float
-    end: float | None = None
-    """None: it has not ended."""
-    result: str = ""
-    """Empty for None, and after an error."""
-    error: str = ""
-    """The name of the exception's class."""
-    message: str = ""
-    outcome: Outcome | None = None
-    """That of the error."""
-
-    def finish(self, time: float, result: object, error: BaseException | None) -> None:
-        """Notes the end of the call."""
-        self.end = time
-        if error is not None:
-            self.error, self.message = type(error).__name__, _cut(str(error), 4 * TEXT_MAX)
-            self.outcome = error.outcome if isinstance(error, Error) else None
-        elif result is not None:
-            self.result = brief(result)
-
-
-@dataclass(slots=True)
-class Fault:
-    """One fault, or a change of the members."""
-
-    name: str
-    """The method of `World`, such as "power_cut", or "stall"."""
-    target: str
-    """Such as "n2". For a partition "n1 | n2, client 1"; with "->" it cuts only that way."""
-    start: float
-    end: float | None
-    """None: it still lasts. A fault of one moment ends when it starts."""
-
-
 class Log:
     """Calls and faults, each in the order in which they began."""
 
@@ -90,9 +39,7 @@ class Log:
 
     def add_call(self, client: int, name: str, key: object, arguments: str, time: float) -> Call:
         """Notes the start of a call. A `key` that is neither text nor bytes is left out."""
-        if isinstance(key, bytes):
-            key = key[: 4 * TEXT_MAX].decode(errors="backslashreplace")
-        call = Call(client, name, _cut(key) if isinstance(key, str) else "", arguments, time)
+        call = Call(client, name, brief_key(key), arguments, time)
         self.calls.append(call)
         self.n_calls += 1
         return call
@@ -130,42 +77,3 @@ def fault(method: Method) -> Method:
         return result
 
     return cast(Method, logged)
-
-
-class _Brief(reprlib.Repr):
-    """Never runs the program's own code, which might call the cluster."""
-
-    def repr_bytes(self, value: bytes, _: int) -> str:
-        return repr(value[:TEXT_MAX])
-
-    def repr_instance(self, value: Any, level: int) -> str:
-        if value is None or type(value) in (bool, float):
-            return repr(value)
-        if isinstance(value, tuple):
-            return self.repr_tuple(value, level)
-        if type(value).__module__ in ("datetime", "dkv.results"):
-            return re.sub(r"^datetime\.", "", repr(value))
-        if isinstance(value, type) or type(value).__name__ in ("function", "method"):
-            return str(value.__name__)
-        return f"<{type(value).__name__}>"
-
-
-_BRIEF = _Brief()
-_BRIEF.maxstring = TEXT_MAX
-
-
-def _cut(text: str, most: int = TEXT_MAX) -> str:
-    return text if len(text) <= most else text[: most - 3] + "..."
-
-
-def brief(value: object) -> str:
-    """A short text for a value."""
-    if isinstance(value, int) and value.bit_length() > 256:  # `repr` may refuse it
-        return "<int>"
-    return _cut(_BRIEF.repr(value))
-
-
-def brief_arguments(arguments: Iterable[object], options: Mapping[str, object]) -> str:
-    """A short text for the arguments of a call."""
-    named = (f"{name}={brief(value)}" for name, value in options.items())
-    return _cut(", ".join([*map(brief, arguments), *named]), 2 * TEXT_MAX)

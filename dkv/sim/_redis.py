@@ -17,8 +17,8 @@ import redis.retry
 from redis.client import Pipeline, PubSub
 from redis.lock import Lock
 
+from dkv._views.calls import Call, brief_arguments
 from dkv.errors import InvalidArgumentError
-from dkv.sim._log import Call, brief_arguments
 from dkv.sim._patches import Patch, Patches
 from dkv.sim._sockets import Socket
 

@@ -58,6 +58,8 @@ class Actor:
         """Its present wait raises `Ended`."""
         self.is_ended = False
         """All its waits do, and it needs no baton any more."""
+        self.clients: set[int] = set()
+        """The numbers of those that it has used."""
         self.imports = 0
         """The imports that it is running."""
         self.refusals = 0

@@ -20,6 +20,7 @@ import pytest
 
 import dkv
 import dkv.aio
+from dkv._views.calls import TEXT_MAX
 from dkv.sim import World, _log, _scheduler, _watchdog
 
 
@@ -442,7 +443,7 @@ def test_the_log_has_the_calls_as_the_program_has_made_them():
         (2, "list.popleft", "jobs"),
         (1, "put", "key"),
     ]
-    assert len(calls[1].arguments) <= _log.TEXT_MAX
+    assert len(calls[1].arguments) <= TEXT_MAX
     assert (calls[3].arguments, calls[3].result) == ("2", "2")
     put = calls[-1]
     assert (put.arguments, put.error, put.outcome) == ("b'value', ttl=5", "TimeoutError", "unknown")

@@ -1,0 +1,1 @@
+"""The work behind `dkv.history`: recording calls, and checking them."""
