@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 from dkv._views.calls import brief_key, plain
 from dkv._views.display import Column, Table, listed, number
-from dkv._views.timeline import ROWS, Timeline
+from dkv._views.timeline import ROWS, HasTimeline, Timeline
 
 if TYPE_CHECKING:
     from dkv.sim.world import World
@@ -16,7 +16,7 @@ _ERROR_MAX = 100
 
 
 @dataclass(eq=False, repr=False)
-class Run:
+class Run(HasTimeline):
     """A run of a program that has failed. It prints and displays as its `timeline`."""
 
     seed: int
@@ -42,15 +42,6 @@ class Run:
             title.append(f"(without the first {dropped:,} calls)")
         calls = [call for call in log.calls if key is None or call.key == brief_key(key)]
         return Timeline(title, calls, log.faults, rows=rows)
-
-    def __repr__(self) -> str:
-        return repr(self.timeline())
-
-    def _repr_svg_(self) -> str:
-        return self.timeline()._repr_svg_()
-
-    def _repr_png_(self) -> tuple[bytes, dict[str, int]] | None:
-        return self.timeline()._repr_png_()
 
 
 class Runs(list[Run]):
