@@ -5,6 +5,7 @@ tests/sim/test_shared_verbs.py has the experiments that also run on a `World`.
 
 import asyncio
 import os
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -132,6 +133,13 @@ def test_the_only_node_of_a_cluster_can_be_cut_from_its_client():
             client.get("key", timeout=SHORT_S)
         cluster.heal()
         wait_for_success(lambda: client.get("key"))
+
+
+def test_the_end_of_a_test_ends_the_cuts_of_its_clients(cluster, client):
+    began = time.monotonic()
+    cluster.partition(cluster.nodes, {client})
+    cluster._end_faults(began)
+    client.put("key", "value")
 
 
 def test_wrong_members_cause_no_fault(cluster, client):

@@ -1,6 +1,7 @@
 """Given a `Ring`, a `Cluster` and a `World` place keys exactly as that ring does."""
 
 import pytest
+from machines import in_network
 
 import dkv
 from dkv import InvalidArgumentError, Member, Ring
@@ -37,6 +38,32 @@ def test_the_nodes_hold_the_keys_that_the_ring_gives_them(kind, name):
         assert places(cluster.ring) == places(client.ring) == places(ring)
         for key in KEYS[:20]:
             assert set(client.put(key, "value").replicas) == set(ring.replicas(key))
+
+
+def test_a_world_takes_the_ring_of_a_running_cluster():
+    with dkv.Cluster(4, 2) as cluster:
+        ring = cluster.ring
+    with World(ring) as world, world.client() as client:
+        assert places(client.ring) == places(ring)
+        assert world.add() == "n5" and client.publish("news", "it has a client port") == 0
+        assert places(client.ring) == places(ring.what_if(add=1).ring)
+
+
+@pytest.mark.release
+@in_network(3)
+def test_machines_place_keys_as_the_ring_does(network):
+    ring, machines = Ring(3, 2, tokens=4), ["db1", "db2", "db3"]
+    directory = network.directory / "cluster"
+    with dkv.Cluster(ring, machines=machines, faults=True, directory=directory) as cluster:
+        assert places(cluster.ring) == places(ring)
+    with dkv.Cluster.attach(directory) as cluster, cluster.client() as client:
+        assert places(cluster.ring) == places(client.ring) == places(ring)
+        cluster.partition(cluster.nodes, {client}, one_way=True)
+        with pytest.raises(dkv.TimeoutError):
+            client.increment("payments", timeout=0.5)
+        cluster.destroy()
+    with pytest.warns(RuntimeWarning, match="nodes that share a machine"):
+        dkv.Cluster(ring, machines=machines[:2]).close()
 
 
 @pytest.mark.slow
