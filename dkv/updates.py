@@ -216,6 +216,7 @@ class _Owned:
         self._owner = b""
         self._version: Version | None = None
         self._lease: _Lease | None = None
+        self._statement: object = None  # the `with` statement that must still release it
         self._obstacle = ""  # other data that the latest wait has found in the key
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -241,12 +242,13 @@ class _Owned:
             raise InvalidArgumentError("this lock is not held")
         return self._lease
 
-    async def _acquire(self, seconds: float | None) -> bool:
+    async def _acquire(self, seconds: float | None, statement: object = None) -> bool:
         """None: it tries once."""
         owner = secrets.token_bytes(_OWNER_BYTES)
         try:
             has_it = await (self._try(owner) if seconds is None else self._wait(owner, seconds))
             if has_it:
+                self._statement = statement
                 self._begin_renewing()
         except BaseException:
             if self._owner == owner:
@@ -254,8 +256,8 @@ class _Owned:
             raise
         return has_it
 
-    async def _enter(self) -> None:
-        if not await self._acquire(math.inf if self._timeout is None else self._timeout):
+    async def _enter(self, statement: object = None) -> None:
+        if not await self._acquire(math.inf if self._timeout is None else self._timeout, statement):
             raise DkvTimeoutError(
                 f"the lock {key_text(self._name)} was not free within {self._timeout:g} s"
                 + (self._obstacle and f": {self._obstacle}"),
@@ -351,7 +353,7 @@ class _Owned:
 
     async def _abandon(self) -> None:
         """Gives the lock back after an interruption, if this object may still have it."""
-        self._version = None
+        self._version = self._statement = None
         if self._lease:
             self._lease.stop_renewing()
             self._lease.until = -math.inf
@@ -458,7 +460,6 @@ class Lock(_Owned):
     """A lock that many programs can share, made by `Client.lock`, which explains it."""
 
     _driver = BLOCKING
-    _statement: object = None  # the `with` statement that has the lock, until `__exit__` has worked
 
     def acquire(self) -> bool:
         """Takes the lock if it is free, or gets free within `timeout`. Returns whether it did."""
@@ -480,14 +481,11 @@ class Lock(_Owned):
             raise
 
     def __enter__(self) -> "Lock":
-        statement = after_statement(self, self._end_statement)
-        complete(self._enter())
-        self._statement = statement
+        complete(self._enter(after_statement(self, self._end_statement)))
         return self
 
     def _end_statement(self, statement: object) -> None:
         if statement is self._statement:
-            self._statement = None
             complete(self._abandon())
 
     @watched_exit
