@@ -265,6 +265,16 @@ static PyObject *world_capacity(PyObject *object, PyObject *args) {
     return Py_NewRef(Py_None);
 }
 
+static PyObject *world_fill_disk(PyObject *object, PyObject *args) {
+    unsigned node;
+    int is_full;
+    if (!PyArg_ParseTuple(args, "Ip:fill_disk", &node, &is_full) || check_node(object, node)) {
+        return NULL;
+    }
+    dkv_world_fill_disk(((world_object *)object)->world, (uint16_t)node, is_full);
+    return Py_NewRef(Py_None);
+}
+
 static PyObject *world_disk_bytes(PyObject *object, PyObject *index) {
     uint16_t node;
     if (get_node(object, index, &node)) return NULL;
@@ -737,6 +747,8 @@ static PyMethodDef world_methods[] = {
      "skew($self, node, ms, /)\n--\n\nMakes the wall clock wrong by `ms`."},
     {"capacity", world_capacity, METH_VARARGS,
      "capacity($self, node, bytes_, /)\n--\n\nLimits the size of the disk."},
+    {"fill_disk", world_fill_disk, METH_VARARGS,
+     "fill_disk($self, node, is_full, /)\n--\n\nLets no file grow, or removes any limit."},
     {"fail_syncs", world_fail_syncs, METH_VARARGS,
      "fail_syncs($self, node, count, /)\n--\n\nMakes the next `count` syncs fail."},
     {"fail_reads", world_fail_reads, METH_VARARGS,

@@ -42,6 +42,7 @@ class Programs:
 
     @functools.cached_property
     def _scheduler(self) -> Scheduler:
+        self._world._get_ready()
         return Scheduler(self._world)
 
     @functools.cached_property

@@ -136,7 +136,6 @@ def test_an_asyncio_client_loses_only_its_answers(kind):
 @slow_if_real
 def test_a_split_brain(kind):
     with kind(3) as cluster, cluster.client(timeout=1) as left, cluster.client() as right:
-        cluster.wait_ready()
         cluster.partition({"n1", left}, {"n2", "n3", right})
         assert outcome(lambda: left.put("size", "large", write="quorum")) != "applied"
         until(lambda: outcome(lambda: left.put("colour", "red", write="one")) == "applied")
@@ -215,6 +214,31 @@ def test_start_returns_when_the_node_takes_writes_again(kind):
         assert [one.node_id for one in status.values()] == ["n1", "n2", "n3"]
         assert all(one.records == 1 and one.unreachable == 0 for one in status.values())
         assert "good" in repr(cluster.status())
+
+
+@on_both
+def test_a_full_disk_refuses_writes_until_it_is_freed(kind):
+    with kind(3) as cluster, cluster.client() as client:
+        cluster.fill_disk("n2")
+        assert [node for node, one in cluster.status().items() if one.full] == ["n2"]
+        with pytest.raises(dkv.NoSpaceError):
+            client.put("key", "value")
+        cluster.free_disk("n2")
+        assert not cluster.status()["n2"].full
+        until(lambda: outcome(lambda: client.put("key", "value")) == "applied")
+
+
+@on_both
+def test_a_paused_and_a_wiped_node_catch_up(kind):
+    with kind(3) as cluster, cluster.client(write="quorum") as client:
+        cluster.pause("n1")
+        assert cluster.state("n1") == "paused" and cluster.alive("n1")
+        client.put("key", "value")
+        cluster.resume("n1")
+        cluster.stop("n2")
+        cluster.wipe("n2")
+        cluster.start("n2")
+        until(lambda: all(one.records == 1 and one.in_sync for one in cluster.status().values()))
 
 
 @on_both

@@ -78,6 +78,16 @@ void dkv_world_tell_space(dkv_world *world, uint16_t node, bool report) {
     dkv_sim_disk_tell_space(world->nodes[node].disk, report);
 }
 
+void dkv_world_fill_disk(dkv_world *world, uint16_t node, bool is_full) {
+    dkv_sim_node *sn = &world->nodes[node];
+    uint64_t used = dkv_world_disk_bytes(world, node);
+    dkv_world_capacity(world, node, is_full ? used + !used : 0);
+    dkv_world_tell_space(world, node, is_full);
+    if (!sn->node) return;
+    dkv_store_retry(dkv_node_store(sn->node));
+    dkv_sim_wake(sn, world->now);
+}
+
 uint64_t dkv_world_disk_bytes(const dkv_world *world, uint16_t node) {
     return dkv_sim_disk_bytes(world->nodes[node].disk);
 }

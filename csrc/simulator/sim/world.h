@@ -487,6 +487,10 @@ int dkv_world_lose_file(dkv_world *world, uint16_t node);
 /* Limits the total size of the files on the disk to `bytes`; 0: no limit. */
 void dkv_world_capacity(dkv_world *world, uint16_t node, uint64_t bytes);
 
+/* Lets no file grow, or removes any limit. Like `full` in host/faults.h, this makes the node ask
+ * its disk, which tells the truth. */
+void dkv_world_fill_disk(dkv_world *world, uint16_t node, bool is_full);
+
 /* Limits the memory of the node's index, also after it starts again; 0: no limit. */
 void dkv_world_limit_index(dkv_world *world, uint16_t node, uint64_t bytes);
 
