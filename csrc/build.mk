@@ -196,7 +196,7 @@ $(NODE): $(call obj,$(NODE_SRCS)) $(LIBNET) $(LIBCORE)
 	@$(call link,,$(NODE_LIBS))
 
 $(OUT)/py/_core.abi3.so: $(call obj,$(PY_CORE_SRCS) $(PY_COMMON_SRCS)) \
-		$(call obj,csrc/shell/host/metrics.c) $(LIBCORE)
+		$(call obj,$(addprefix csrc/shell/host/,metrics.c shares.c)) $(LIBCORE)
 	@mkdir -p $(@D)
 	@$(call link,-shared,$(CORE_LIBS))
 

@@ -75,12 +75,24 @@ static dkv_reply reply_of(const dkv_cluster_map *map, const dkv_sim_op *op) {
     return reply;
 }
 
+/* The client has ended the operation itself. Like client/, it names the nodes that it has asked. */
+static void name_silent(const dkv_world *world, const dkv_sim_op *op, dkv_reply *reply) {
+    dkv_node_names *names = &reply->missing;
+    for (uint64_t number = op->last_attempt; number && names->n < DKV_REPLICAS_MAX;) {
+        const dkv_sim_attempt *attempt = dkv_world_attempt(world, number);
+        dkv_slice id = dkv_slice_of(dkv_world_machines(world)->members[attempt->node].id);
+        if (!dkv_node_names_contain(names, id)) names->ids[names->n++] = id;
+        number = attempt->previous;
+    }
+}
+
 PyObject *dkv_core_world_answer(PyObject *object, PyObject *number) {
     uint64_t n;
     if (get_op(object, number, &n)) return NULL;
     const world_object *self = (world_object *)object;
     const dkv_sim_op *op = dkv_world_op(self->world, n);
     dkv_reply reply = reply_of(map_of(self), op);
+    if (reply.err && !op->result_attempt) name_silent(self->world, op, &reply);
     dkv_buf out = {0};
     int err = dkv_wire_put_reply(&out, n, op->request.op, &reply);
     PyObject *batch = err ? PyErr_NoMemory() : dkv_core_bytes_new((dkv_slice){out.data, out.len});

@@ -1,9 +1,11 @@
 /* The methods of dkv._core.World for membership changes, restarts and the status of nodes. */
+#define PY_SSIZE_T_CLEAN /* for the length of `y#` */
 #include "py/core_world.h"
 
 #include "base/err.h"
 #include "dkv_version.h"
 #include "host/metrics.h"
+#include "host/shares.h"
 #include "py/args.h"
 #include "sim/members.h"
 
@@ -62,6 +64,7 @@ PyObject *dkv_core_world_leave(PyObject *object, PyObject *index) {
 static bool is_simulated(const dkv_metric *metric) {
     size_t at = metric->offset;
     return metric->size && (at - offsetof(dkv_metric_facts, node) < sizeof(dkv_node_status) ||
+                            at - offsetof(dkv_metric_facts, caches) < sizeof(dkv_cache_status) ||
                             at == offsetof(dkv_metric_facts, epoch) ||
                             at == offsetof(dkv_metric_facts, uptime_ms) ||
                             at == offsetof(dkv_metric_facts, internal_records) ||
@@ -74,6 +77,7 @@ static PyObject *metrics_new(const dkv_world *world, uint16_t index) {
     const dkv_cluster_map *map = dkv_node_map(node);
     dkv_metric_facts facts = {
         .epoch = map->epoch,
+        .caches = dkv_metrics_sum_caches(node),
         .uptime_ms =
             (uint64_t)(dkv_world_now(world) - dkv_world_started_at(world, index)) / 1000000,
         .internal_records = dkv_store_values(dkv_node_store(node), DKV_DATABASE_RESERVED)};
@@ -108,6 +112,23 @@ static PyObject *peers_new(const dkv_node *node) {
     return list;
 }
 
+/* With the fields of a Cache of proto/admin.proto. */
+static PyObject *caches_new(const dkv_node *node) {
+    PyObject *list = PyList_New(0);
+    for (uint8_t database = 0; database < DKV_DATABASES; database++) {
+        dkv_cache_status one = dkv_node_cache(node, database);
+        if (!one.budget_bytes) continue;
+        append(&list, Py_BuildValue("{s:i,s:K,s:K,s:K,s:K,s:N,s:K}", "database", database, "size",
+                                    (unsigned long long)one.budget_bytes, "used",
+                                    (unsigned long long)one.used_bytes, "evicted",
+                                    (unsigned long long)one.evicted, "refused",
+                                    (unsigned long long)one.refused, "is_volatile",
+                                    PyBool_FromLong(one.is_volatile), "persistent",
+                                    (unsigned long long)one.persistent_bytes));
+    }
+    return list;
+}
+
 PyObject *dkv_core_world_status(PyObject *object, PyObject *index) {
     uint16_t at;
     if (get_node(object, index, &at)) return NULL;
@@ -122,12 +143,41 @@ PyObject *dkv_core_world_status(PyObject *object, PyObject *index) {
         if (dkv_store_values(dkv_node_store(node), database)) databases |= 1u << database;
     }
     return Py_BuildValue(
-        "{s:s,s:K,s:s,s:K,s:s,s:s,s:I,s:N,s:N}", "cluster", map->cluster, "cluster_id",
+        "{s:s,s:K,s:s,s:K,s:s,s:s,s:I,s:N,s:N,s:N}", "cluster", map->cluster, "cluster_id",
         (unsigned long long)map->cluster_id, "node_id", map->members[status.self].id, "store_id",
         (unsigned long long)dkv_store_id(dkv_node_store(node)), "version", DKV_VERSION,
         "deletions_wait_for",
         status.deletions_delay_ms ? map->members[status.deletions_wait_for].id : "", "databases",
-        databases, "peers", peers_new(node), "metrics", metrics_new(world, at));
+        databases, "peers", peers_new(node), "metrics", metrics_new(world, at), "caches",
+        caches_new(node));
+}
+
+PyObject *dkv_core_world_shares(PyObject *object, PyObject *args) {
+    PyObject *index;
+    unsigned long long first;
+    int differ;
+    const char *packed;
+    Py_ssize_t len;
+    uint16_t at;
+    if (!PyArg_ParseTuple(args, "OKpy#:shares", &index, &first, &differ, &packed, &len) ||
+        get_node(object, index, &at)) {
+        return NULL;
+    }
+    dkv_world *world = world_of(object);
+    if (!dkv_world_answers(world, at)) return none_or_raise(object, DKV_ERR_UNAVAILABLE);
+    dkv_node *node = dkv_world_node(world, at);
+    dkv_buf bounds = {0}, out = {0}; /* the copy is aligned */
+    size_t n_spans = (size_t)len / (2 * sizeof(uint64_t));
+    int err = dkv_buf_append(&bounds, (dkv_slice){(const uint8_t *)packed, (size_t)len});
+    if (!err) {
+        err = n_spans ? dkv_shares_put_spans(node, (const void *)bounds.data, n_spans, &out)
+                      : dkv_shares_put(node, first, &out);
+    }
+    if (differ) dkv_world_compare(world, at);
+    PyObject *reply = err ? none_or_raise(object, err) : dkv_core_bytes_new(dkv_buf_slice(&out));
+    dkv_buf_free(&bounds);
+    dkv_buf_free(&out);
+    return reply;
 }
 
 PyObject *dkv_core_world_disturbances(PyObject *object, PyObject *index) {

@@ -778,6 +778,8 @@ static PyMethodDef world_methods[] = {
      "is_changing($self, /)\n--\n\nReturns whether a change is running."},
     {"leave", dkv_core_world_leave, METH_O,
      "leave($self, node, /)\n--\n\nBegins to stop the process for a restart, like SIGTERM."},
+    {"shares", dkv_core_world_shares, METH_VARARGS,
+     "shares($self, node, first, differ, bounds, /)\n--\n\nReturns an encoded SharesReply."},
     {"status", dkv_core_world_status, METH_O,
      "status($self, node, /)\n--\n\nReturns a dict, or None if the node does not answer."},
     {"disturbances", dkv_core_world_disturbances, METH_O,

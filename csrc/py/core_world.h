@@ -98,6 +98,7 @@ PyObject *dkv_core_world_ask_members(PyObject *object, PyObject *args);
 PyObject *dkv_core_world_is_changing(PyObject *object, PyObject *unused);
 PyObject *dkv_core_world_leave(PyObject *object, PyObject *index);
 PyObject *dkv_core_world_status(PyObject *object, PyObject *index);
+PyObject *dkv_core_world_shares(PyObject *object, PyObject *args);
 PyObject *dkv_core_world_disturbances(PyObject *object, PyObject *index);
 
 #endif

@@ -136,6 +136,12 @@ class GuestSession:
             return reply
         raise errors.UnavailableError(f"{node} does not answer")
 
+    def shares(self, node: str, first: int, differ: bool, bounds: bytes, timeout_ms: int) -> Flight:
+        """The flight of a request for the digests of a node's shares, or of some spans."""
+        yield from self._reach(node, timeout_ms)
+        reply = self.scheduler.native.shares(self.world._index[node], first, differ, bounds)
+        return proto.completed("SharesReply", proto.decode("SharesReply", reply))
+
     def _reach(self, node: str, timeout_ms: int) -> Flight:
         native, index = self.scheduler.native, self.world._index[node]
         deadline = time.monotonic() + timeout_ms / 1000
@@ -251,6 +257,16 @@ class Guest(client.Client):
         flights = (self.session.status(node, timeout_ms) for node in nodes)
         return self.session.run_all(flights, len(nodes))
 
+    def shares(self, nodes: tuple[str, ...], firsts: Any, differ: bool, timeout_ms: int, /) -> Any:
+        ask = functools.partial(
+            self.session.shares, differ=differ, bounds=b"", timeout_ms=timeout_ms
+        )
+        return self.session.run_all(map(ask, nodes, firsts), len(nodes))
+
+    def spans(self, nodes: tuple[str, ...], bounds: bytes, timeout_ms: int, /) -> Any:
+        flights = (self.session.shares(node, 0, False, bounds, timeout_ms) for node in nodes)
+        return self.session.run_all(flights, len(nodes))
+
     def epoch(self) -> int:
         self.session.check_open()
         return self.world._native.epoch()
@@ -298,8 +314,12 @@ class _Waits:
         self._ops, self._keys = guest.ops, keys
         self._session: GuestSession = guest.session
         self._jobs: dict[int, Job] = {}
+        self._is_taking = False
 
     def start(self, index: int, options: Any, /) -> None:
+        if self._is_taking:  # Ctrl-C may have ended a flight, so the watch starts all again
+            self.close()
+            self._is_taking = False
         if index not in self._jobs:
             flight = self._ops.wait(self._keys[index], options)
             self._jobs[index] = self._session.start(Job([flight], 1))
@@ -309,7 +329,9 @@ class _Waits:
             return [index for index, job in self._jobs.items() if not job.left]
 
         self._session.check_open()
+        self._is_taking = True
         self._session.scheduler.wait(ended, wait_ms / 1000)
+        self._is_taking = False
         return [(index, self._jobs.pop(index).results[0]) for index in ended()]
 
     def close(self) -> None:

@@ -95,7 +95,7 @@ class Membership:
         names = [field.name for field in dataclasses.fields(PeerStatus)]
         reply["peers"] = [dict(zip(names, peer, strict=True)) for peer in reply["peers"]]
         reply |= dict(reply.pop("metrics")) | {"registry": "", "registry_state": "unknown"}
-        return reply | dict.fromkeys(("metrics", "refusals", "caches", "newcomers", "settings"), ())
+        return reply | dict.fromkeys(("metrics", "refusals", "newcomers", "settings"), ())
 
     def wait_ready(self, timeout: Seconds | None = None) -> None:
         """Runs the world until all running nodes are connected where necessary.

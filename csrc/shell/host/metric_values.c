@@ -24,18 +24,6 @@ static uint64_t cpu_ms(void) {
     return (uint64_t)used.tv_sec * 1000 + (uint64_t)used.tv_nsec / 1000000;
 }
 
-static dkv_cache_status sum_of_caches(const dkv_node *node) {
-    dkv_cache_status sum = {0};
-    for (uint8_t database = 0; database < DKV_DATABASES; database++) {
-        dkv_cache_status one = dkv_node_cache(node, database);
-        sum.budget_bytes += one.budget_bytes;
-        sum.used_bytes += one.used_bytes;
-        sum.evicted += one.evicted;
-        sum.refused += one.refused;
-    }
-    return sum;
-}
-
 static void look_at_backup(const dkv_host *host, dkv_metric_facts *out) {
     const dkv_cluster_settings *settings = &dkv_node_settings(host->node)->values;
     if (!settings->backup_due_ms) return;
@@ -76,7 +64,7 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
     if (host->redis) out->tracking = host->redis->tracking;
     dkv_node_status_get(host->node, &out->node);
     look_at_backup(host, out);
-    out->caches = sum_of_caches(host->node);
+    out->caches = dkv_metrics_sum_caches(host->node);
     out->round_age_ms = age_ms(host, out->node.heal.round_ns);
     DKV_EACH_MEMBER(i, map) out->unreachable += dkv_node_reach(host->node, i) == DKV_REACH_DOWN;
 }

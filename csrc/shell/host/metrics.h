@@ -61,6 +61,18 @@ extern const dkv_metric dkv_metrics[];
 
 extern const char *const dkv_metric_levels[DKV_LEVEL_ALL + 1];
 
+static inline dkv_cache_status dkv_metrics_sum_caches(const dkv_node *node) {
+    dkv_cache_status sum = {0};
+    for (uint8_t database = 0; database < DKV_DATABASES; database++) {
+        dkv_cache_status one = dkv_node_cache(node, database);
+        sum.budget_bytes += one.budget_bytes;
+        sum.used_bytes += one.used_bytes;
+        sum.evicted += one.evicted;
+        sum.refused += one.refused;
+    }
+    return sum;
+}
+
 void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out);
 
 uint64_t dkv_metric_value(const dkv_metric *metric, const dkv_metric_facts *facts);

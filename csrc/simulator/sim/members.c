@@ -67,3 +67,8 @@ bool dkv_world_is_changing(const dkv_world *world) {
     }
     return map->move != DKV_MOVE_NONE;
 }
+
+void dkv_world_compare(dkv_world *world, uint16_t node) {
+    dkv_sim_step(&world->nodes[node], &(dkv_event){.kind = DKV_EVENT_COMPARE});
+    dkv_sim_end_step(&world->nodes[node]);
+}

@@ -20,6 +20,9 @@ bool dkv_world_is_changing(const dkv_world *world);
 /* Whether the node runs and is not paused. */
 bool dkv_world_answers(const dkv_world *world, uint16_t node);
 
+/* Tells a node that answers that somebody has seen replicas differ. */
+void dkv_world_compare(dkv_world *world, uint16_t node);
+
 /* When the node's latest process started. */
 int64_t dkv_world_started_at(const dkv_world *world, uint16_t node);
 
