@@ -131,6 +131,7 @@ async def run(
     if own_ids.are_wanted(client) and not needs_all and names.isdisjoint(_NEED_PORT):
         answers = await _as_transactions(client, commands, timeout)
     if rest := commands[len(answers) :]:
+        levels = levels._replace(halts=len(rest) > 1)
         try:
             send = functools.partial(
                 client._port.run, levels=levels, timeout=timeout, may_repeat=False

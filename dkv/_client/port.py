@@ -73,6 +73,8 @@ class Levels(NamedTuple):
     read: int
     write: int
     awaits_all: bool
+    halts: bool = False
+    """After a refusal, the node refuses all commands that have not begun."""
 
 
 class _Patience(NamedTuple):
@@ -101,6 +103,8 @@ def _error_of(text: str) -> errors.Error:
         error = errors.TABLE[found[1]](found[4], outcome=_OUTCOMES[int(found[2])])
         if found[3] == "RESTARTING":
             vars(error)["_is_restarting"] = True
+        elif found[3] == "HALTED":
+            vars(error)["_has_halted"] = True
         elif found[3] == "FEATURE_LEVEL":
             error.reason = "FEATURE_LEVEL"
         return error
@@ -108,8 +112,12 @@ def _error_of(text: str) -> errors.Error:
 
 
 async def _set_levels(connection: Connection, levels: Levels, deadline: float) -> None:
+    command = [b"DKV.LEVELS", *(b"%d" % one for one in levels)]
+    if levels.halts:
+        with contextlib.suppress(errors.PreconditionError):  # nodes before 0.7.0 cannot halt
+            return await connection.greet(command, deadline)
     try:
-        await connection.greet([b"DKV.LEVELS", *(b"%d" % one for one in levels)], deadline)
+        await connection.greet(command[:-1], deadline)
     except errors.PreconditionError as error:
         error.message = f"{connection.node} is too old for this call: upgrade it to 0.5.0 or later"
         raise
@@ -246,9 +254,11 @@ class Port:
         finally:
             connection.on_silence = None
             self._busy.pop(connection, None)
-        if not _OUTAGES.isdisjoint(map(type, replies)):  # it may be stopping, or cut off
+        kinds = set(map(type, replies))
+        is_spent = levels and levels.halts and errors.BusyError in kinds
+        if not _OUTAGES.isdisjoint(kinds):  # it may be stopping, or cut off
             self._avoid(connection)
-        elif levels and not self._is_closed:
+        elif levels and not self._is_closed and not is_spent:
             self._answered = time.monotonic()
             self._idle.append((connection, levels, time.monotonic()))
         else:
@@ -310,3 +320,8 @@ def _lost(node: str, cause: OSError) -> errors.Error:
 def is_lost(reply: object) -> bool:
     """Whether it stands for a reply that has not come. The node may still run that command."""
     return hasattr(reply, "_is_lost")
+
+
+def has_halted(reply: object) -> bool:
+    """Whether it is a refusal after which the node has begun no further command."""
+    return hasattr(reply, "_has_halted")

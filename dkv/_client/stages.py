@@ -1,10 +1,9 @@
 """Sorts a long pipeline into *stages*, which the client sends one after the other.
 
-A node runs a command even if it has refused an earlier one that this command had to follow
-(csrc/commands/redis/requests/order.c). The earlier one can then not be sent again. So a command
-waits in the client for those that it must follow. For example, 1,000 pairs of HSET and LPUSH become
-a stage of hashes and a stage of pushes. That is also faster, because the node would wait for a sync
-at many places of the pipeline.
+A node pauses a pipeline wherever a command must follow an earlier one
+(csrc/commands/redis/requests/order.c), and each pause costs a sync. So such commands move into a
+later stage. For example, 1,000 pairs of SET and GET become a stage of SETs and a stage of GETs,
+which is many times faster.
 
 The commands of one key in a stage come one after the other, so that the node runs or refuses them
 as one request.

@@ -1,10 +1,11 @@
 """Streams a pipeline through the client port, as fast as the nodes can take it.
 
 It travels in parts, one after the other, whose size follows the client's pace (pace.py). Commands
-that a busy node has refused are sent again before the next part, unless that would reorder the
-pipeline (csrc/commands/redis/requests/order.c). For example, if a SET was refused and a later SET
-of its key was applied, the first one keeps its error. To prevent that, a part also ends with its
-stage (stages.py).
+that a busy node has refused are sent again before the next part. That keeps their order, because
+the node *halts* at a refusal (csrc/commands/redis/commands/own_client.c).
+
+Nodes before 0.7.0 go on instead. If they have refused a SET and applied a later SET of its key, the
+first one keeps its error (csrc/commands/redis/requests/order.c).
 """
 
 import bisect
@@ -15,7 +16,7 @@ from typing import Any
 
 from dkv import _net
 from dkv._client import pace
-from dkv._client.port import is_lost
+from dkv._client.port import has_halted, is_lost
 from dkv._client.requests import may_write, row_of
 from dkv._client.stages import stages_of
 from dkv._timeout import Seconds
@@ -34,6 +35,8 @@ def unsent(cause: Error, n: int) -> list[Error]:
 def to_repeat(part: Commands, answers: Sequence[Any], database: int) -> list[int]:
     """The places of the refused commands that no later one has overtaken, and of the reads that
     have missed these. All others keep their answers."""
+    if halted := [at for at, answer in enumerate(answers) if has_halted(answer)]:
+        return halted
     again: list[int] = []
     reads: dict[tuple[int, bytes], list[int]] = {}  # answered, and each of one key
     held: set[tuple[int, bytes]] = set()

@@ -1,12 +1,17 @@
 """Every call that moves many keys slows down to what the nodes can take, instead of failing."""
 
 import asyncio
+import contextlib
+import select
+import socket
 
 import pytest
 from archives import command
 from loads import MIB, differing, in_threads, shared_out, slow_down, values
 
 import dkv
+from dkv._client import streaming
+from dkv._client.resp import encoded
 
 LONG, RELEASE = ([tier, pytest.mark.alone] for tier in (pytest.mark.long, pytest.mark.release))
 CALLERS = 12
@@ -224,3 +229,43 @@ def test_a_pipeline_may_exceed_the_memory_that_nodes_have_for_it():
     limits = dkv.Limits(pipeline_memory=24 * MIB)
     with dkv.Cluster(1, limits=limits) as cluster, cluster.client(timeout=60) as client:
         assert wrong_in_pipeline(client, items) == []
+
+
+@contextlib.contextmanager
+def disk_far_behind(cluster):
+    """n1 refuses large writes until its disk is fast again."""
+    cluster.slow_disk("n1", bytes_per_second=100_000)
+    host, port = cluster.plain_address("n1").rsplit(":", 1)
+    with contextlib.ExitStack() as stack:
+        writers = [stack.enter_context(socket.create_connection((host, port))) for _ in range(20)]
+        for i, writer in enumerate(writers):
+            writer.sendall(encoded([b"SET", b"filler:%d" % i, bytes(MIB)]))
+        while not (writer := select.select(writers, [], [])[0][0]).recv(99).startswith(b"-TRY"):
+            writers.remove(writer)
+        yield
+
+
+@pytest.mark.slow
+def test_nothing_overtakes_a_call_that_a_busy_node_has_refused(monkeypatch):
+    refusals, to_repeat = [], streaming.to_repeat
+
+    def recover(part, answers, database):
+        cluster.slow_disk("n1")
+        refusals.append([type(answer) for answer in answers])
+        return to_repeat(part, answers, database)
+
+    monkeypatch.setattr(streaming, "to_repeat", recover)
+    limits, job = dkv.Limits(write_memory=8 * MIB), b"x" * MIB
+    with (
+        dkv.Cluster(1, limits=limits) as cluster,
+        cluster.client(timeout=60) as client,
+        disk_far_behind(cluster),
+    ):
+        pipe = client.pipeline()
+        pipe.put("job", job)
+        pipe.command("RPUSH", "jobs", "job")
+        pipe.command("EVAL", "return redis.call('STRLEN', KEYS[1])", 1, "job")
+        pipe.command("EXISTS", "job", "jobs")
+        assert pipe.execute()[1:] == [1, MIB, 2]
+        assert refusals[0] == [dkv.BusyError] * 4
+        assert client.get("job") == job

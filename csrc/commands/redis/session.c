@@ -215,6 +215,12 @@ static void show_once(session *s, dkv_args args) {
     s->is_shown = true;
 }
 
+static bool fail_with(session *s, dkv_reply refusal) {
+    char text[DKV_REDIS_ERROR_MAX];
+    dkv_redis_describe(s, &refusal, false, text);
+    return dkv_redis_fail(s, "%s", text);
+}
+
 #define OVERLOADED "the node is overloaded; nothing was changed: try again later, or add nodes"
 
 /* A write is shed only if nothing follows it, and its pipeline has not written. Otherwise the
@@ -225,13 +231,9 @@ static dkv_redis_admission admit_write(session *s, bool may_refuse) {
         !s->has_more && !s->n_writes && !dkv_redis_has_due(s) && s->replies == DKV_REDIS_REPLIES_ON;
     dkv_redis_admission admission = s->redis->port->admit_write(s, may_refuse);
     if (admission == DKV_REDIS_SHED) {
-        char text[DKV_REDIS_ERROR_MAX];
-        dkv_reply refusal = {.err = DKV_ERR_BUSY,
-                             .outcome = DKV_OUTCOME_NOT_APPLIED,
-                             .detail = dkv_slice_of(OVERLOADED)};
-        dkv_redis_describe(s, &refusal, false, text);
         dkv_redis_count_busy(s, OVERLOADED);
-        dkv_redis_fail(s, "%s", text);
+        fail_with(s, (dkv_reply){DKV_ERR_BUSY, DKV_OUTCOME_NOT_APPLIED,
+                                 .detail = dkv_slice_of(OVERLOADED)});
     }
     return admission;
 }
@@ -251,6 +253,7 @@ static bool begin_command(session *s, dkv_args args, dkv_slice in, dkv_slice *re
     dkv_request request;
     dkv_redis_admission admission = DKV_REDIS_ADMITTED;
     s->has_more = rest->len;
+    if (s->levels.has_halted) return fail_with(s, dkv_redis_halted());
     bool is_free = !s->is_stranger && !s->queue.is_open && !dkv_redis_only_listens(s);
     if (is_free && dkv_redis_is_plain(args, &request)) {
         dkv_stats *stats = s->redis->stats;

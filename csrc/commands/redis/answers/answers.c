@@ -395,6 +395,17 @@ static bool has_company(session *s, bool writes) {
     return s->n_writes > writes || s->has_more || (port->has_more && port->has_more(s));
 }
 
+/* Whether the request has had no effect, and only because the nodes were too slow. */
+static bool is_refusal(const dkv_reply *reply) {
+    bool is_void = reply->outcome == DKV_OUTCOME_NONE || reply->outcome == DKV_OUTCOME_NOT_APPLIED;
+    return is_void && (reply->err == DKV_ERR_BUSY || reply->err == DKV_ERR_DEADLINE);
+}
+
+dkv_reply dkv_redis_halted(void) {
+    const char *why = "not run, because the node was too busy for an earlier call of the pipeline";
+    return (dkv_reply){DKV_ERR_BUSY, DKV_OUTCOME_NOT_APPLIED, .detail = dkv_slice_of(why)};
+}
+
 /* Clients decide by the first word whether to try again. go-redis repeats the whole pipeline after
  * NOREPLICAS and TRYAGAIN, also the commands that have succeeded. Nobody repeats after ERR, or an
  * UNKNOWN write. */
@@ -405,6 +416,10 @@ void dkv_redis_describe(session *s, const dkv_reply *reply, bool writes, char *t
     if (!detail.len) detail = dkv_slice_of(dkv_err_sentence(reply->err));
     if (s->levels.write) { /* see commands/own_client.c */
         const char *reason = reply->restarting ? "RESTARTING" : dkv_reason_name(reply->reason);
+        if (s->levels.halts && is_refusal(reply)) {
+            s->levels.has_halted = true;
+            reason = "HALTED";
+        }
         snprintf(text, DKV_REDIS_ERROR_MAX, "DKV %s %d %s %.*s", dkv_err_name(reply->err),
                  (int)reply->outcome, reason ? reason : "-", (int)detail.len,
                  (const char *)detail.data);

@@ -56,7 +56,7 @@ static const dkv_redis_own owns[] = {
     {"del", dkv_redis_del, -2, 1, WRITE | BARRIER | ANY_NUMBER, NO_RIGHT},
     {"discard", dkv_redis_discard, 1, 0, IMMEDIATE | ENDS_QUEUE, NO_RIGHT},
     {"dkv.exec", dkv_redis_execute_large, -1, 0, IMMEDIATE | ENDS_QUEUE | NAMES, NO_RIGHT},
-    {"dkv.levels", dkv_redis_set_levels, 4, 0, IMMEDIATE, NO_RIGHT},
+    {"dkv.levels", dkv_redis_set_levels, -4, 0, IMMEDIATE, NO_RIGHT},
     {"dkv.map", dkv_redis_check_map, 3, 0, 0, NO_RIGHT},
     {"echo", dkv_redis_echo, 2, 0, 0, NO_RIGHT},
     {"evalsha", dkv_redis_no_script, -3, 0, WRITE | SCRIPT | BARRIER | NAMES, NO_RIGHT},

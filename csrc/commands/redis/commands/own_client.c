@@ -1,11 +1,15 @@
 /* Three commands for dkv's Python client, which sends pipelines and large requests to this port
  * (dkv/_client/port.py). They carry what its own protocol has and Redis's lacks.
  *
- *     DKV.LEVELS read write awaits_all
+ *     DKV.LEVELS read write awaits_all [halts]
  *
  * The numbers of two dkv_level, and 0 or 1. They replace the port's policy for this connection.
  * From then on, a failed request is answered with "DKV code outcome reason detail", and an empty
  * attribute precedes a list of pairs (answers/answers.c).
+ *
+ * If `halts` is 1, a command that fails without effect because the nodes are too slow ends the work
+ * of the connection: all commands that have not begun are refused too, with the reason HALTED. So
+ * the client can send the refused part of a pipeline again, and nothing has overtaken it.
  *
  *     DKV.EXEC is_strict id ttl_ms [conditions ...]
  *
@@ -31,14 +35,17 @@ static bool read_number(dkv_slice text, int64_t least, int64_t most, int64_t *ou
 }
 
 bool dkv_redis_set_levels(session *s, dkv_args args) {
-    int64_t read, write, awaits_all;
+    int64_t read, write, awaits_all, halts = 0;
     if (s->queue.is_open) return dkv_redis_fail(s, "ERR DKV.LEVELS inside MULTI is not allowed");
+    if (args.n > 5) return dkv_redis_fail(s, "ERR syntax error");
     if (!read_number(args.at[1], DKV_LEVEL_ONE, DKV_LEVEL_ALL, &read) ||
         !read_number(args.at[2], DKV_LEVEL_QUORUM, DKV_LEVEL_ALL, &write) ||
-        !read_number(args.at[3], 0, 1, &awaits_all))
+        !read_number(args.at[3], 0, 1, &awaits_all) ||
+        (args.n > 4 && !read_number(args.at[4], 0, 1, &halts)))
         return dkv_redis_fail(s, DKV_REDIS_NO_INTEGER);
     if (dkv_redis_has_due(s)) return false;
-    s->levels = (dkv_redis_levels){(dkv_level)read, (dkv_level)write, awaits_all != 0};
+    s->levels =
+        (dkv_redis_levels){(dkv_level)read, (dkv_level)write, awaits_all != 0, .halts = halts != 0};
     s->sender = 0;
     return dkv_redis_say_ok(s);
 }

@@ -55,6 +55,8 @@ bool dkv_redis_policy_sets_need_all(const dkv_redis_policy *policy, uint8_t feat
 typedef struct dkv_redis_levels {
     dkv_level read, write;
     bool awaits_all;
+    bool halts;      /* nothing begins after a refusal */
+    bool has_halted; /* there was one */
 } dkv_redis_levels;
 
 /* Overrides the choice of dkv_redis_policy_apply. Reads never get a lower level. */
