@@ -17,5 +17,8 @@ $(OUT)/licenses: $(SRC)/protobuf-c/.pin $(SRC)/xxhash/.pin $(SRC)/ziglang/.pin
 
 .PHONY: portable
 portable: page $(OUT)/licenses
-	@echo "  packing the wheel for other systems"
-	@DKV_PORTABLE=1 $(PYTHON) -m pip wheel -q --no-deps --no-build-isolation --no-index -w $(DIST) .
+	@echo "  packing the wheel for other systems"; rm -rf $(OUT)/package; mkdir -p $(DIST)
+	@DKV_PORTABLE=1 $(PYTHON) -m pip wheel -q --no-deps --no-build-isolation --no-index \
+	    -w $(OUT)/package .
+	@$(PYTHON) csrc/release/sbom.py $(OUT)/package/*.whl $(SRC) protobuf-c xxhash ziglang
+	@mv $(OUT)/package/*.whl $(DIST)

@@ -96,5 +96,6 @@ wheels: dkv $(OUT)/dkv/licenses
 	@$(PYTHON) -m pip wheel -q --no-deps --no-build-isolation --no-index -w $(OUT)/package \
 	    --config-settings=--build-option="--plat-name $(PLATFORM) build -b $(OUT)/package \
 	        build_ext --built $(OUT)/dkv" .
+	@$(PYTHON) $(HERE)/sbom.py $(OUT)/package/*.whl $(SRC) $(PACKAGES) ziglang
 	@$(PYTHON) -m wheel tags --python-tag cp310 --abi-tag cp310 $(OUT)/package/*.whl >/dev/null
 	@mv $(OUT)/package/*.whl $(DIST)

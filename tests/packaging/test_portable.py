@@ -11,6 +11,7 @@ import portable_site
 import pytest
 import redis
 from processes import PATIENCE_S, free_ports, killing_after_request, wait_for_unread
+from test_sbom import versions_in
 
 import dkv
 import support
@@ -273,6 +274,7 @@ def test_the_wheel_has_the_page_and_no_compiled_code(wheel):
         assert not [name for name in names if files.read(name).startswith(b"\x7fELF")]
     wanted = "page.html widget/picture.js files/dkv.proto _portable/tables.json licenses/wasi-libc"
     assert {f"dkv/{name}" for name in (*wanted.split(), "_net.py", "_net.pyi")} <= names
+    assert set(versions_in(wheel)) == {"protobuf-c", "xxhash", "ziglang"}
 
 
 @pytest.mark.release

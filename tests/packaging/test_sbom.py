@@ -1,0 +1,55 @@
+"""csrc/release/sbom.py adds a software bill of materials to a wheel."""
+
+import json
+import re
+import runpy
+import zipfile
+from pathlib import Path
+
+import pytest
+
+import support
+
+RELEASE = support.ROOT / "csrc/release"
+LINES = (RELEASE / "pins.txt").read_text().splitlines()
+PINNED = {line.split()[1]: line.split()[2] for line in LINES if not line.startswith("#")}
+
+
+def versions_in(wheel: Path) -> dict[str, str]:
+    """The libraries in the bill of a wheel, which installers must copy."""
+    info = "-".join(wheel.name.split("-")[:2]) + ".dist-info"
+    with zipfile.ZipFile(wheel) as files:
+        assert f"{info}/sboms/dkv.cdx.json,sha256=" in files.read(f"{info}/RECORD").decode()
+        bill = json.loads(files.read(f"{info}/sboms/dkv.cdx.json"))
+    assert bill["bomFormat"] == "CycloneDX"
+    assert f"dkv-{bill['metadata']['component']['version']}.dist-info" == info
+    return {component["name"]: component["version"] for component in bill["components"]}
+
+
+@pytest.fixture
+def bill_for(tmp_path, monkeypatch):
+    """Returns the components of a bill for these unpacked versions of the packages."""
+    monkeypatch.syspath_prepend(RELEASE)
+    bill = runpy.run_path(str(RELEASE / "sbom.py"))["bill"]
+
+    def components(unpacked: dict[str, str]) -> dict[str, dict]:
+        for name, version in unpacked.items():
+            (tmp_path / name / "debian").mkdir(parents=True)
+            (tmp_path / name / "debian/changelog").write_text(f"{name} ({version}) stable\n")
+        return {one["name"]: one for one in bill("1.2", tmp_path, list(unpacked))["components"]}
+
+    return components
+
+
+def test_the_bill_has_the_pinned_version_of_every_library(bill_for):
+    names = re.search(r"^PACKAGES := (.*)", (RELEASE / "wheels.mk").read_text(), re.MULTILINE)[1]
+    wanted = {name: PINNED[name] for name in [*names.split(), "ziglang"]}
+    found = bill_for(wanted)
+    assert {name: component["version"] for name, component in found.items()} == wanted
+    assert found["ziglang"]["purl"] == f"pkg:pypi/ziglang@{PINNED['ziglang']}"
+
+
+def test_the_bill_names_the_version_that_has_replaced_a_vanished_pin(bill_for):
+    found = bill_for({"zlib": "1:9.9+really-1"})["zlib"]
+    assert found["version"] == "1:9.9+really-1"
+    assert found["purl"] == "pkg:deb/debian/zlib@1:9.9%2Breally-1?arch=source&distro=trixie"
