@@ -26,9 +26,10 @@ LANGUAGES = {
     "docs/containers.md": {"sh"},  # tests/lab
     "docs/deploy.md": {"sh", "python"},  # tests/cluster/test_deploy.py and test_machines.py
     "docs/events.md": {"python", "text"},
+    "docs/experiments.md": {"sh", "python", "text"},  # Python and text: test_experiments.py
     "docs/exports.md": {"sh"},
     "docs/failed-writes.md": {"python"},
-    "docs/failures.md": {"sh", "python"},
+    "docs/failures.md": {"python"},
     "docs/import.md": {"sh"},
     "docs/install.md": {"sh"},
     "docs/kubernetes.md": {"sh", "python", "yaml"},  # tests/lab
@@ -156,7 +157,7 @@ def test_the_python_of_a_page(page, seeds, monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "page", ["docs/analyze.md", "docs/install.md", "docs/failures.md", "docs/monitoring.md"]
+    "page", ["docs/analyze.md", "docs/install.md", "docs/experiments.md", "docs/monitoring.md"]
 )
 def test_commands_that_need_no_cluster(page, shell):
     for example in blocks(page, "sh"):

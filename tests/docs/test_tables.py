@@ -161,5 +161,5 @@ def test_the_named_classes_and_methods_exist():
             assert pkgutil.resolve_name(name).__doc__, name
     for name in by_name("failures.md", "Method"):
         assert hasattr(dkv.Cluster, name), name
-    for name in (name for cells in rows("failures.md", "Part") for name in names(cells[1])):
+    for name in (name for cells in rows("experiments.md", "Part") for name in names(cells[1])):
         assert hasattr(dkv.sim.World, name), name
