@@ -149,13 +149,17 @@ def test_slow_links_and_full_disks(monkeypatch: Any, tmp_path: Path) -> None:
 @pytest.mark.release
 def test_money_under_failures(monkeypatch: Any, tmp_path: Path) -> None:
     numbers = {
-        "sums": "{bank: sorted(set(audits[bank])) for bank in BANKS}",
-        "accounts": "[expected, found]",
+        "errors": "sorted({type(run.error).__name__ for run in failed})",
+        "timeline": "str(failed[0])",
+        "replayed": "str(again) == str(failed[0])",
+        "cured": "[len(cured), len(careless), len(careful)]",
+        "real": "int(charged)",
     }
     found = run("money_under_failures.ipynb", numbers, monkeypatch, tmp_path)
-    assert found["sums"]["careful"] == [1000] and found["sums"]["careless"] != [1000]
-    ledger, cluster = found["accounts"]
-    assert ledger == cluster != [100] * 10
+    assert found["errors"] == ["AssertionError"] and found["replayed"]
+    assert "whose outcome is unknown" in found["timeline"]
+    cured, careless, careful = found["cured"]
+    assert cured == careful == 0 < careless and found["real"] == 50
 
 
 @pytest.mark.release
