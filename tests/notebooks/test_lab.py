@@ -1,5 +1,6 @@
-"""A real JupyterLab in Chromium shows keys with dollar signs as they are, and sharp plots."""
+"""A real JupyterLab in Chromium shows keys as they are, sharp plots, and readable timelines."""
 
+import io
 import json
 import os
 import secrets
@@ -32,6 +33,18 @@ PICTURES = ["HTML(world._repr_svg_())"]
 
 CONTROL = "HTML('<p>the $user$ of other programs</p>')"
 END = "client.close(); cluster.close()"
+
+EXPLORE = f"""\
+import contextlib, dkv
+def retry(world):
+    client = world.client()
+    world.partition(world.nodes, {{client}}, one_way=True)
+    with contextlib.suppress(dkv.Error):
+        client.increment({KEY!r})
+    world.heal()
+    assert client.increment({KEY!r}) == 1, "<b>counted</b> $twice$"
+failed = dkv.sim.explore(retry, 3)
+failed"""
 
 
 @pytest.fixture
@@ -121,3 +134,49 @@ def test_plots_have_two_pixels_for_each_one_on_the_screen(lab: str, tmp_path: Pa
         expect(images).to_have_count(len(cells))
         density = "async (one) => (await one.decode(), one.naturalWidth / one.width)"
         assert [round(one.evaluate(density), 1) for one in images.all()] == [2] * len(cells)
+
+
+def brightness(screenshot: bytes) -> Any:
+    """Of each pixel, from 0 to 1."""
+    from matplotlib.image import imread
+
+    return imread(io.BytesIO(screenshot))[..., :3].mean(axis=2)
+
+
+@pytest.mark.parametrize("theme", ["JupyterLab Light", "JupyterLab Dark"])
+def test_a_timeline_is_readable_when_stored_and_when_new(
+    theme: str, lab: str, tmp_path: Path
+) -> None:
+    """The stored notebook is not trusted. The screenshots stay in `tmp_path`."""
+    import nbformat
+
+    book = nbformat.v4.new_notebook(
+        cells=list(map(nbformat.v4.new_code_cell, [EXPLORE, "failed[0]"]))
+    )
+    execute(book)
+    book.metadata = {"kernelspec": {"name": "python3", "display_name": "Python 3"}}
+    nbformat.write(book, tmp_path / "book.ipynb")
+    settings = tmp_path / "jupyter/lab/user-settings/@jupyterlab/apputils-extension"
+    settings.mkdir(parents=True, exist_ok=True)
+    (settings / "themes.jupyterlab-settings").write_text(json.dumps({"theme": theme}))
+
+    def look(name: str, kind: str) -> None:
+        picture = page.locator(f".jp-OutputArea img[src^='data:image/{kind}']")
+        expect(picture).to_be_visible()
+        expect(page.locator(".jp-OutputArea table")).to_contain_text("<b>counted</b> $twice$")
+        picture.evaluate("(one) => one.decode()")
+        page.screenshot(path=tmp_path / f"{name}.png")
+        pixels = brightness(picture.screenshot())
+        assert (pixels > 0.8).mean() > 0.8 and (pixels < 0.5).mean() > 0.005  # ink on paper
+
+    with browsers.chromium() as browser:
+        page = browser.new_page(viewport={"width": 1300, "height": 900})
+        page.set_default_timeout(1000 * PATIENCE_S)
+        page.goto(lab)
+        expect(page.locator("body")).to_have_attribute("data-jp-theme-name", theme)
+        expect(page.locator("#jupyterlab-splash")).to_have_count(0)
+        look("stored", "png")
+
+        page.wait_for_function("() => jupyterapp.shell.currentWidget.sessionContext.isReady")
+        page.evaluate("jupyterapp.commands.execute('notebook:run-all-cells')")
+        look("new", "svg")
