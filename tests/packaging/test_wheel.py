@@ -99,6 +99,33 @@ print(subprocess.run([f"{sys.prefix}/bin/dkv-node", "--version"], stdout=subproc
 print(*sorted(mapped), sep="\\n", file=sys.stderr)
 """
 
+# Finds a blind retry, and tries its cure. Neither may need redis-py.
+EXPLORE = """
+import contextlib, importlib.util
+import dkv
+
+def shop(world, charge):
+    db, paid = world.client(write="quorum"), 0
+    world.chaos()
+    while paid < 10:
+        with contextlib.suppress(dkv.Error):
+            charge(db, f"order-{paid}")
+            paid += 1
+    world.calm()
+    assert dkv.connect().get("charges", read="quorum") == b"10", "charged twice"
+
+def blindly(db, order):
+    db.increment("charges")
+
+def once(db, order):
+    db.transaction(lambda tx: tx.put("charges", int(tx.get("charges", 0)) + 1), id=order)
+
+print(importlib.util.find_spec("redis"))
+(run,) = dkv.sim.explore(lambda world: shop(world, blindly), 1000, stop=True)
+print(repr(run.error), run.repeats, "whose outcome is unknown" in str(run))
+print(dkv.sim.explore(lambda world: shop(world, once), [run.seed, *range(50)]))
+"""
+
 
 def run(*command: str | Path) -> str:
     return subprocess.run(
@@ -331,6 +358,14 @@ def test_the_wheel_runs_on_a_machine_with_nothing_but_python(
     mapped = {Path(line) for line in done.stderr.splitlines()}
     own = {path.name for path in mapped if environment in path.parents}
     assert own >= {"_core.abi3.so", "_net.abi3.so"}
+
+
+def test_the_wheel_runs_a_program_in_the_simulator(environment: Path) -> None:
+    assert run(environment / "bin/python", "-I", "-c", EXPLORE).splitlines() == [
+        "None",
+        "AssertionError('charged twice') True True",
+        "[]",
+    ]
 
 
 def test_a_user_replaces_and_upgrades_machines_with_the_wheel_alone(
