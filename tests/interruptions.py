@@ -31,11 +31,11 @@ _TRIGGER = _Trigger()
 class Sweep:
     """Raises KeyboardInterrupt wherever CPython runs signal handlers, from a real handler.
 
-    Two points differ if their innermost `depth` frames do. Iterate to get a tag for each round.
+    Two points differ if they or their callers' places do. Iterate to get a tag for each round.
     """
 
-    def __init__(self, depth, seen=None):
-        self._depth, self._seen = depth, set() if seen is None else seen
+    def __init__(self):
+        self._seen = set()
         self._is_armed, self._has_fired = False, True
         self.count, self.where = 0, ""
         self.latest = None
@@ -55,7 +55,7 @@ class Sweep:
             frame = frame.f_back
         # CPython's own Thread.start may turn an interruption into a RuntimeError.
         is_spared = any(code is threading.Thread.start.__code__ for code, *_ in frames[1:])
-        point = tuple((id(code), at) for code, at, _ in frames[: self._depth])
+        point = tuple((id(code), at) for code, at, _ in frames[:2])
         if is_spared or point in self._seen:
             _TRIGGER[number]
             return

@@ -237,12 +237,12 @@ def interrupt(*_):
     raise KeyboardInterrupt
 
 
-def sweep_over(client, call, depth):
+def sweep_over(client, call):
     def run(tag):
         complete(call(client, tag))
 
     run(new_tag())  # it imports what it needs
-    with Sweep(depth).installed() as sweep:
+    with Sweep().installed() as sweep:
         for tag in sweep:
             sweep.interrupt(run, tag)
             run(new_tag())
@@ -250,14 +250,8 @@ def sweep_over(client, call, depth):
 
 
 @cases((plain, commands, publications, listings), is_cheap)
-def test_the_next_call_works_after_ctrl_c_at_any_instruction(client, call):
-    sweep_over(client, call, depth=1)
-
-
-@pytest.mark.release
-@pytest.mark.parametrize("call", CALLS)
-def test_the_next_call_works_after_ctrl_c_on_any_path(client, call):
-    sweep_over(client, call, depth=2)
+def test_the_next_call_works_after_ctrl_c_at_any_point(client, call):
+    sweep_over(client, call)
 
 
 @cases((), lambda kind, _: kind == "compiled")
@@ -277,7 +271,7 @@ def test_no_call_gets_the_late_reply_to_an_interrupted_one(cluster, client, call
     complete(call(client, new_tag()))
     cluster.pause("n1")
     user = threading.Timer(0.05, press_and_resume)
-    with Sweep(1).installed():
+    with Sweep().installed():
         signal.signal(signal.SIGINT, handle)
         with pytest.raises(KeyboardInterrupt):
             user.start()
@@ -287,7 +281,7 @@ def test_no_call_gets_the_late_reply_to_an_interrupted_one(cluster, client, call
 
 
 def test_a_lazy_client_connects_after_ctrl_c(cluster):
-    with Sweep(1).installed() as sweep:
+    with Sweep().installed() as sweep:
         for tag in sweep:
             with dkv.connect(cluster, lazy=True, **OPTIONS) as client:
                 sweep.interrupt(client.exists, tag)
@@ -304,7 +298,7 @@ def test_a_watch_misses_no_state_after_ctrl_c(client, size):
                 values[tag] = change.value
                 break
 
-    with client.watch(key, timeout=PATIENCE_S) as watch, Sweep(2).installed() as sweep:
+    with client.watch(key, timeout=PATIENCE_S) as watch, Sweep().installed() as sweep:
         next(watch)
         for tag in sweep:
             client.put(key, tag + bytes(size))
@@ -318,7 +312,7 @@ def test_a_subscription_goes_on_after_ctrl_c(client):
     channel = new_tag()
     with (
         client.subscribe(channel, timeout=0.05) as subscription,
-        Sweep(2).installed() as sweep,
+        Sweep().installed() as sweep,
         warnings.catch_warnings(),
     ):
         warnings.filterwarnings("ignore", ".* may have missed messages")
@@ -380,7 +374,7 @@ def test_a_waiting_thread_gets_the_turn_of_an_interrupted_call(client):
     other.start()
     try:
         wait_until(lambda: answers, "the first answer")
-        sweep_over(client, commands, depth=1)
+        sweep_over(client, commands)
     finally:
         is_done = True
         other.join()
