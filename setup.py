@@ -1,8 +1,8 @@
 """Builds the native half of the package: `make -f csrc/build.mk all`, then copies the results.
 
 csrc/build.mk is the one description of the C build; this file only says where its results belong:
-dkv/_core.abi3.so, dkv/_net.abi3.so, dkv/_grpc.so and dkv/bin/dkv-node. Everything else is in
-pyproject.toml.
+dkv/_core.abi3.so, dkv/_net.abi3.so, dkv/_grpc.so and dkv/bin/dkv-node. It also stores the tables of
+dkv/_portable. Everything else is in pyproject.toml.
 
 An installation from source also builds the page of `dkv play`, unless DKV_PAGE is 0. That downloads
 a compiler. If it fails, dkv is installed without the page. Builds in place leave it to `make page`.
@@ -158,18 +158,25 @@ class BuildWithMake(build_ext):
         copy(self.out / f"py/{name}.abi3.so", Path(self.get_ext_fullpath(ext.name)))
 
 
-class BuildPortable(build_py):
+class BuildWithTables(build_py):
+    """Adds the tables that dkv/_portable reads from the C source in a clone."""
+
+    def run(self) -> None:
+        super().run()
+        if not self.editable_mode:
+            tables = runpy.run_path(str(ROOT / "dkv/_portable/tables.py"))["ALL"]
+            Path(self.build_lib, "dkv/_portable/tables.json").write_text(json.dumps(tables))
+
+
+class BuildPortable(BuildWithTables):
     """Builds the package without compiled code."""
 
     def run(self) -> None:
         package = Path(self.build_lib) / "dkv"
         shutil.rmtree(package, ignore_errors=True)  # of an earlier build
-        self.packages = [*self.packages, "dkv._portable"]
         super().run()
         for name in ("core", "net"):
             (package / f"_{name}.py").write_text(f"from dkv._portable.{name} import *\n")
-        tables = runpy.run_path(str(ROOT / "dkv/_portable/tables.py"))["ALL"]
-        (package / "_portable/tables.json").write_text(json.dumps(tables))
         if (ROOT / PAGE).exists():
             copy(PAGE, package / "page.html")
         copy_files(PAGE.parent, package)
@@ -205,6 +212,10 @@ else:
             Extension("dkv._core", sources=[], py_limited_api=STABLE),
             Extension("dkv._net", sources=[], py_limited_api=STABLE),
         ],
-        cmdclass={"build": BuildIfPossible, "build_ext": BuildWithMake},
+        cmdclass={
+            "build": BuildIfPossible,
+            "build_ext": BuildWithMake,
+            "build_py": BuildWithTables,
+        },
         options={"bdist_wheel": {"py_limited_api": "cp311"} if STABLE else {}},
     )

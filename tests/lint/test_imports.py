@@ -15,6 +15,7 @@ ORDER = (
     "_transfer",
     "_backup",
     "_analysis",
+    "_history",
     "sim",
     "_cluster",
     "_bench",
@@ -56,7 +57,6 @@ def test_importing_a_private_subpackage_loads_none_of_its_modules():
 
 
 def test_the_wheels_get_all_subpackages():
-    """setup.py adds `_portable` to the wheel that needs it."""
     text = (support.ROOT / "pyproject.toml").read_text()
     listed = ast.literal_eval(re.search(r"\[tool.setuptools]\npackages = ([^]]*])", text)[1])
-    assert {*listed, "dkv._portable"} == {"dkv", *(f"dkv.{name}" for name in ORDER)}
+    assert set(listed) == {"dkv", *(f"dkv.{name}" for name in ORDER)}
