@@ -154,6 +154,7 @@ class _Shared(Unpicklable):
         self._client, self._reads_large = client, reads_large and bool(convert)
         self._long: set[int] = set()  # their waits omit the value
         self._digests: dict[int, bytes] = {}  # of the latest change, if it had a long value
+        self._delivery: tuple[int, News | Error, bool] | None = None  # see `_take_back`
         self._closed = False
 
     def __repr__(self) -> str:
@@ -282,36 +283,29 @@ class _Shared(Unpicklable):
         return next(iter(self._ready), None)
 
     def _deliver(self, index: int) -> Change:
-        """A change stays in `_ready` until Ctrl-C can no longer keep it from the caller."""
-        try:
-            change = self._change_of(index)
-        except Error:
-            self._mark_delivered(index)
-            raise
-        self._mark_delivered(index)
-        return change
-
-    def _mark_delivered(self, index: int) -> None:
-        if isinstance(news := self._ready[index], Error):
-            del self._failing[index]
-        else:
-            self._seen[index] = news[2]
+        self._delivery = index, self._ready[index], bool(self._first)
         if self._first:
-            del self._first[0]
-        del self._ready[index]
+            self._first.popleft()
         self._due[index] = 0.0
-
-    def _change_of(self, index: int) -> Change:
-        news, key = self._ready[index], self._keys[index]
+        news, key = self._ready.pop(index), self._keys[index]
         if isinstance(news, Error):
+            self._failing.pop(index, None)
             news.message = f"key {key_text(key)}: {news.message}"
             raise news
-        stored, kind, _ = news
+        stored, kind, self._seen[index] = news
         if len(stored or b"") <= encoding.VALUE_MAX:
             self._digests.pop(index, None)
         if stored is None or not self._convert:
             return Change(self._names[index], None, stored is not None)
         return Change(self._names[index], self._convert(key, stored, kind), True)
+
+    def _take_back(self) -> None:
+        """Undoes `_deliver`, or a part of it, because Ctrl-C keeps the change from the caller."""
+        if self._delivery:
+            index, self._ready[index], was_first = self._delivery
+            self._due.pop(index, None)
+            if was_first and index not in self._first:
+                self._first.appendleft(index)
 
     async def _next_in_time(self) -> Change | None:
         change = await self._next(self._timeout)
@@ -328,8 +322,15 @@ class Watch(_Shared, Closing):
         return self
 
     def __next__(self) -> Change:
-        if change := complete(self._next_in_time()):
-            return change
+        self._delivery = None
+        try:
+            if change := complete(self._next_in_time()):
+                return change
+        except Error:
+            raise
+        except BaseException:
+            self._take_back()
+            raise
         raise StopIteration
 
 
