@@ -78,8 +78,9 @@ class Faults:
 
         This client's requests arrive, but it gets no answers:
 
-        >>> cluster.partition(cluster.nodes, {client}, one_way=True)
-        >>> cluster.heal()
+        >>> with cluster.client() as client:
+        ...     cluster.partition(cluster.nodes, {client}, one_way=True)
+        ...     cluster.heal()
         """
         check_groups(groups)
         listed = [sorted(map(self._name_of, group)) for group in groups]

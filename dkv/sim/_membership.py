@@ -14,6 +14,7 @@ from dkv import _core
 from dkv._admin import restart
 from dkv._placement import by_seniority
 from dkv._timeout import Seconds, wait_seconds
+from dkv._views.calls import Fault
 from dkv.errors import (
     BusyError,
     InvalidArgumentError,
@@ -23,7 +24,7 @@ from dkv.errors import (
 )
 from dkv.results import ClusterStatus, NodeStatus, PeerStatus
 from dkv.ring import Member, Ring, _fields_of, _free_ids, _lightest_zone
-from dkv.sim._log import Fault, Log
+from dkv.sim._log import Log
 
 READY_S = 60.0
 """The default timeout of `wait_ready`."""
@@ -260,7 +261,7 @@ class Membership:
 
     def _change(self, name: str, target: str, **edits: Any) -> None:
         """Carries out `edits`, which `changed_ring` takes, or resumes the same call."""
-        if self._is_in_change:
+        if self._is_in_change or (self._native.is_changing() and not self._unfinished):
             raise PreconditionError("another change of the cluster is running: wait for its end")
         self._is_in_change = True
         try:
@@ -280,7 +281,7 @@ class Membership:
         with self._logged(name, target):
             self._await_members(before, after)
             for member in after.members:
-                if member.id not in self._nodes:
+                if member.id not in (*before.nodes, *self._joining):
                     self._add_machine(member)
             self._unfinished = _Change(name, target, epoch)
             self._begin_change(before, after, epoch)
@@ -343,6 +344,8 @@ class Membership:
                 self._wait_while(is_open, DECISION_S)
 
     def _add_machine(self, member: Member) -> None:
+        if member.id in self._nodes:  # in a replay or a campaign, it has left or never joined
+            self._retire(member.id)
         self._native.add_machine(_fields_of(member))
         self._index[member.id] = len(self._machines)
         self._machines.append(member.id)

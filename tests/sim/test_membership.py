@@ -3,7 +3,7 @@
 import pytest
 
 import dkv
-from dkv.sim import World, explore
+from dkv.sim import World, campaign, explore
 
 
 def test_the_log_has_each_change_from_its_start_to_its_end():
@@ -43,6 +43,14 @@ def test_a_world_shows_its_nodes_after_an_id_has_returned():
     assert [one.via for one in world.history] == ["n1", "n1"] and world.converged()
     assert {entry.node for entry in world.trace} == {*world.nodes, None}
     assert "n4" in world._repr_svg_()
+
+
+@pytest.mark.slow
+def test_the_world_of_a_campaign_takes_a_node_back_that_has_left():
+    worlds = (campaign(seed, faults=["change"]).world for seed in range(1, 50))
+    world = next(one for one in worlds if "n1" not in one.ring.nodes)
+    assert world.add("n1") == "n1" and world.nodes == world.ring.nodes
+    assert world.put("key", "value", via="n1")
 
 
 def test_a_change_is_refused_while_a_member_stays_down():
