@@ -35,7 +35,7 @@ class Chaos:
         self._random = draw = random.Random(f"faults {world.seed} {world.time}")
         self._kinds = draw.sample(KINDS, draw.randint(1, len(KINDS)))
         self._gap = draw.choice(GAPS)
-        self._due: int | None = None  # the number of requests; None: a fault is under way
+        self._due: int | None = None  # the number of requests; None: during a fault
         self._undo: Callable[[], object] = bool
         self._is_over = False
         self._end_fault()

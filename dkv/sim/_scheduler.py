@@ -60,10 +60,12 @@ class Actor:
         """All its waits do, and it needs no baton any more."""
         self.clients: set[int] = set()
         """The numbers of those that it has used."""
+        self.cpu_clock = _watchdog.cpu_clock()
+        """Until the thread runs, this is the clock of the one that has started it."""
         self.imports = 0
         """The imports that it is running."""
         self.refusals = 0
-        """How often it was told that it has ended."""
+        """How often it has got `Ended` since `is_ended`."""
 
     def world(self) -> "World":
         """The world in which it runs."""
@@ -263,7 +265,8 @@ class Scheduler:
                 successor.baton.release()
             while not actor.baton.acquire(timeout=_watchdog.LOOK_S):
                 running = self._running
-                if running and (error := watchdog.look(running.thread, self._waits)):
+                error = running and watchdog.look(running.thread, running.cpu_clock, self._waits)
+                if running and error:
                     self._give_up(actor, running, error)
         except BaseException:
             if actor.thread is self.owner:
@@ -302,7 +305,7 @@ class Scheduler:
         actor, run = Actor(self, thread, thread.name), thread.run
 
         def act() -> None:
-            here.actor = actor
+            here.actor, actor.cpu_clock = actor, _watchdog.cpu_clock()
             with contextlib.suppress(Ended):
                 try:
                     self._park(actor, None)

@@ -21,17 +21,25 @@ _errors: list[RuntimeError] = []
 """For the main thread, which `interrupt` wakes."""
 
 
+def cpu_clock() -> int:
+    """That of the calling thread. Asking for another's could crash if that is just ending."""
+    return time.pthread_getcpuclockid(threading.get_ident())
+
+
 class Watchdog:
     """Watches the running actor for a parked one."""
 
     def __init__(self) -> None:
         self._waits = self._cpu_ns = self._looks = 0
 
-    def look(self, thread: threading.Thread, waits: int) -> RuntimeError | None:
+    def look(self, thread: threading.Thread, clock: int, waits: int) -> RuntimeError | None:
         """Returns an error if the thread is blocked. `waits` grows whenever an actor waits."""
         if (frame := sys._current_frames().get(thread.ident or 0)) is None:
             return None
-        cpu_ns = time.clock_gettime_ns(time.pthread_getcpuclockid(thread.ident or 0))
+        try:
+            cpu_ns = time.clock_gettime_ns(clock)
+        except OSError:  # the thread has just ended
+            return None
         is_idle = waits == self._waits and cpu_ns == self._cpu_ns
         self._waits, self._cpu_ns, self._looks = waits, cpu_ns, (self._looks + 1) * is_idle
         modules = [str(one.f_globals.get("__name__")) for one, _ in traceback.walk_stack(frame)]

@@ -16,7 +16,7 @@ unsigned dkv_world_client_cuts(const dkv_world *world, uint32_t client, uint16_t
 
 /* ---- for the simulator ---- */
 
-/* The client has waited in vain on a cut path. It avoids the node until the path is back. */
+/* The client has got no answer on a cut path. It avoids the node until the path is back. */
 void dkv_sim_note_silence(dkv_world *world, uint32_t client, uint16_t node);
 bool dkv_sim_is_silent(const dkv_world *world, uint32_t client, uint16_t node);
 
