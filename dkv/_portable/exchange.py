@@ -232,8 +232,10 @@ class Exchange:
     def drop(self) -> None:
         """Like `close`, after Ctrl-C: the connections are in an unknown state, so nobody gets them.
         A notebook keeps the traceback, and with it this object."""
-        for entry in (*self._flights.values(), *self._ready):
-            entry[2].close()  # the flight frees its room in the window
+        for _, _, flight in self._flights.values():
+            flight.close()  # it frees its room in the window
+        for _, _, flight, _ in self._ready:
+            flight.close()
         for line in self._lines.values():
             line.link.close()
 
