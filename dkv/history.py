@@ -18,6 +18,7 @@ from typing import TypeVar
 from dkv import aio
 from dkv._client.calls import key_bytes, key_text
 from dkv._history import linear, recording
+from dkv._history.record import Name, Record
 from dkv._history.staleness import reads_of
 from dkv._history.steps import Step
 from dkv._views.calls import Call, brief_key
@@ -74,7 +75,7 @@ class History(HasTimeline):
     """
 
     def __init__(self) -> None:
-        self._record = recording.Record()
+        self._record = Record()
 
     def record(self, client: AnyClient) -> AnyClient:
         """Adds this client's calls from now on, and returns it. Threads and tasks may share it.
@@ -155,7 +156,7 @@ class History(HasTimeline):
         calls = [call for call in self.calls if shown in (None, call.key)]
         return Timeline([f"{len(calls):,} call{'s' * (len(calls) != 1)}"], calls, rows=rows)
 
-    def _names(self, key: Key | None) -> list[recording.Name]:
+    def _names(self, key: Key | None) -> list[Name]:
         """The key in each database, or all keys."""
         wanted = None if key is None else key_bytes(key)
         if names := [name for name in self._record.names() if wanted in (None, name[1])]:
@@ -163,12 +164,12 @@ class History(HasTimeline):
         about = "" if key is None else f" for the key {key_text(key)}"
         raise UndecidedError(f"the history has no calls{about}: pass each client to History.record")
 
-    def _steps(self, name: recording.Name) -> list[Step]:
+    def _steps(self, name: Name) -> list[Step]:
         """Those that have found or may have written something."""
         if call := self._record.gap_of(name):
             raise _undecided(name, f"the checks cannot model {request(call)}")
         return self._record.steps_of(name)
 
 
-def _undecided(name: recording.Name, reason: str) -> UndecidedError:
+def _undecided(name: Name, reason: str) -> UndecidedError:
     return UndecidedError(f"the key {key_text(name[1])} is undecided: {reason}")

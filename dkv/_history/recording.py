@@ -5,13 +5,8 @@ reach keys, so it also sees those of collections, locks and mappings that the cl
 """
 
 import asyncio
-import copy
 import functools
 import inspect
-import itertools
-import math
-import threading
-import time
 import weakref
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any
@@ -20,115 +15,14 @@ from dkv import _net, errors, updates
 from dkv._client import server
 from dkv._client.calls import Missing, as_list, key_bytes, keys_and_values
 from dkv._client.requests import Proposal, argument
+from dkv._history.record import Name, Record, Recorder
 from dkv._history.steps import Content, Step, Vague, content_of
-from dkv._views.calls import Call, brief_arguments, brief_key
-from dkv.results import GetResult, PutResult
+from dkv._views.calls import Call
 from dkv.version import Version
-
-Name = tuple[int, bytes]
-"""A database and a key."""
 
 _ABSENT = object()  # as the default of `get`, which no value can be mistaken for
 
 _CONDITIONS: dict[int, Content] = {0: Vague.ANY, updates._ABSENT: None}
-
-
-class Record:
-    """The calls of all clients of one history. Any thread may add to it."""
-
-    def __init__(self) -> None:
-        self.calls: list[Call] = []
-        self.steps: dict[Name, list[Step]] = {}
-        self.gaps: dict[Name, Call] = {}
-        """For each key, the first call that has used it and has no step."""
-        self.prefixes: dict[bytes, Call] = {}
-        """The same for all keys with a prefix, in any database."""
-        self.clients, self.events = itertools.count(1), itertools.count()
-        self.lock = threading.RLock()
-        """Only for changes of steps. Nobody waits while holding it."""
-        self._began = math.inf
-
-    def now(self) -> float:
-        """The seconds since the first call."""
-        now = time.monotonic()
-        self._began = min(self._began, now)
-        return now - self._began
-
-    def names(self) -> list[Name]:
-        """The keys that calls have used. A prefix counts as one."""
-        prefixes = [(0, prefix) for prefix in list(self.prefixes)]
-        return list(dict.fromkeys([*self.steps, *self.gaps, *prefixes]))
-
-    def gap_of(self, name: Name) -> Call | None:
-        """A call that has used this key, and has no step."""
-        wide = (call for prefix, call in list(self.prefixes.items()) if name[1].startswith(prefix))
-        return self.gaps.get(name) or next(wide, None)
-
-    def steps_of(self, name: Name) -> list[Step]:
-        """Copies of the steps that have found something, or may have written."""
-        with self.lock:
-            return [
-                copy.copy(one) for one in self.steps.get(name, ()) if one.writes or one.observes
-            ]
-
-
-class _Recorder:
-    """Adds the calls of one client to a record."""
-
-    def __init__(self, record: Record) -> None:
-        self.record, self._number = record, next(record.clients)
-
-    def call(self, name: str, key: object, *arguments: object, **options: object) -> Call:
-        text = brief_arguments(arguments, {k: v for k, v in options.items() if v is not None})
-        call = Call(self._number, name, brief_key(key), text, self.record.now())
-        self.record.calls.append(call)
-        return call
-
-    def begin(self, name: Name, step: Step) -> None:
-        with self.record.lock:
-            step.began = next(self.record.events)
-            self.record.steps.setdefault(name, []).append(step)
-
-    def end(self, name: Name, step: Step, answer: object) -> None:
-        """`answer` may be an exception. A step without an effect then neither reads nor writes."""
-        error = answer if isinstance(answer, BaseException) else None
-        step.call.finish(self.record.now(), answer, error)
-        if isinstance(error, errors.WrongTypeError):
-            self.record.gaps.setdefault(name, step.call)
-        with self.record.lock:
-            if error is None:
-                _note_answer(step, answer)
-            if error is None or _note_error(step, error):
-                step.ended = next(self.record.events)
-
-
-def _note_answer(step: Step, answer: Any) -> None:
-    if isinstance(answer, GetResult | PutResult):
-        step.version = answer.version
-    if step.by is not None:
-        step.written = b"%d" % answer
-    elif isinstance(answer, bool):
-        step.found = Vague.SOME if answer else None
-    elif not step.writes:
-        value = answer.value if isinstance(answer, GetResult) else answer
-        step.found = content_of(value) if isinstance(value, bytes) else None
-        step.call.result = step.call.result if isinstance(value, bytes) else "None"
-
-
-def _note_error(step: Step, error: BaseException) -> bool:
-    """Returns False if the step may still take effect."""
-    outcome = getattr(error, "outcome", None)
-    was_refused = outcome == "not applied" or (
-        not outcome and isinstance(error, TypeError | ValueError | errors.ConditionError)
-    )
-    if step.writes and not was_refused:
-        step.call.outcome = step.call.outcome or "unknown"
-        return False
-    step.writes, step.found, step.by, step.if_version = False, Vague.ANY, None, None
-    if isinstance(error, errors.NotFoundError | errors.ConditionError):
-        is_present = isinstance(error, errors.ConditionError) and error.version is not None
-        step.found = Vague.SOME if is_present else None
-    return True
 
 
 def _observed(start: Callable[[], Any], end: Callable[[Any], None]) -> Any:
@@ -174,7 +68,7 @@ def _answers_for(keys: Sequence[bytes], answer: Any) -> Iterable[object]:
     return [failures.get(key) for key in keys]
 
 
-_recorders: weakref.WeakKeyDictionary[Any, _Recorder] = weakref.WeakKeyDictionary()
+_recorders: weakref.WeakKeyDictionary[Any, Recorder] = weakref.WeakKeyDictionary()
 
 
 def attach(client: Any, record: Record) -> None:
@@ -182,7 +76,7 @@ def attach(client: Any, record: Record) -> None:
     if client not in _recorders:
         client.__class__ = _recorded(client.__class__)
     if client not in _recorders or _recorders[client].record is not record:
-        _recorders[client] = _Recorder(record)
+        _recorders[client] = Recorder(record)
 
 
 @functools.cache
@@ -209,7 +103,7 @@ class Recorded:
 
     # ---- calls that have steps ----
 
-    def _one(self, start: Callable[[], Any], key: Any, step: Callable[[_Recorder], Step]) -> Any:
+    def _one(self, start: Callable[[], Any], key: Any, step: Callable[[Recorder], Step]) -> Any:
         if self._is_deferred():
             return start()
         recorder, name = _recorders[self], (self.database, key_bytes(key))
@@ -301,7 +195,7 @@ class Recorded:
         version = Version(hlc, origin) if condition == updates._VERSION else None
         shown = {"if_absent": condition == updates._ABSENT or None, "if_version": version}
 
-        def step(to: _Recorder) -> Step:
+        def step(to: Recorder) -> Step:
             if op == updates.INCREMENT:
                 return Step(to.call("increment", key, by), writes=True, by=by)
             if op == updates.PUT:

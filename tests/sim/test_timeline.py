@@ -107,3 +107,15 @@ def test_the_list_of_runs_shows_the_seeds_of_each_error():
     assert repr(runs[:1]).startswith("1 failed run\n")
     assert "<td" in runs._repr_html_()
     assert repr(explore(lambda world: None, 1)) == "[]"
+
+
+def test_a_stall_names_the_clients_that_wait():
+    def program(world):
+        client = world.client(write="quorum")
+        world.chaos()
+        for number in range(40):
+            with contextlib.suppress(dkv.Error):
+                client.put("key", number)
+        assert not any(one.name == "stall" for one in world._log.faults)
+
+    assert "stall program (client 1)" in str(failure(program, 100).timeline("another key"))
