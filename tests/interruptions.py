@@ -26,6 +26,7 @@ class _Trigger:
 
 
 _TRIGGER = _Trigger()
+_START = threading.Thread.start.__code__
 
 
 class Sweep:
@@ -53,8 +54,10 @@ class Sweep:
         while frame and frame.f_code is not Sweep.interrupt.__code__:
             frames.append((frame.f_code, frame.f_lasti, frame.f_lineno))
             frame = frame.f_back
-        # CPython's own Thread.start may turn an interruption into a RuntimeError.
-        is_spared = any(code is threading.Thread.start.__code__ for code, *_ in frames[1:])
+        # An interrupted Thread.start may raise RuntimeError, or list its thread for ever. So it
+        # is interrupted only where it begins to wait for the new thread.
+        codes = [code for code, *_ in frames]
+        is_spared = _START in codes and codes[:2] != [threading.Event.wait.__code__, _START]
         point = tuple((id(code), at) for code, at, _ in frames[:2])
         if is_spared or point in self._seen:
             _TRIGGER[number]
