@@ -91,7 +91,8 @@ class _Logged:
     """One call. Those that need no time, such as `client.lock`, are left out of the log."""
 
     def __init__(self, world: "World", user: Any, method: str, arguments: Any, options: Any):
-        self.world, self._user, self._name = world, user, _name_of(type(user), method)
+        kind: type = type(user)
+        self.world, self._user, self._name = world, user, _name_of(kind, method)
         self._key = _key_of(user)
         if isinstance(user, memoize._Memo):
             self._key = getattr(user.function, "__name__", None)

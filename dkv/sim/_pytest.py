@@ -43,7 +43,8 @@ def _options_of(test: "pytest.Function") -> dict[str, Any]:
 
 
 def _replay_command(test: "pytest.Function", seed: int) -> str:
-    name = shlex.quote(test.config.cwd_relative_nodeid(test.nodeid))
+    file = os.path.relpath(test.path, test.config.invocation_params.dir)
+    name = shlex.quote(f"{file}::{test.nodeid.partition('::')[2]}")
     return f"replay it with: DKV_SEED={seed} pytest {name}"
 
 

@@ -168,13 +168,15 @@ def _pool_of(scheduler: Scheduler, executor: ThreadPoolExecutor) -> _Pool:
     return pool
 
 
-def submit(actor: Actor, _: Any, executor: Any, /, *call: Any, **options: Any) -> Result:
+def submit(
+    actor: Actor, _: Any, executor: Any, function: Any, /, *given: Any, **options: Any
+) -> Result:
     """See `ThreadPoolExecutor.submit`."""
     if executor._shutdown:
         raise RuntimeError("cannot schedule new futures after shutdown")
     scheduler = actor.scheduler
     pool, future = _pool_of(scheduler, executor), Result(scheduler)
-    pool.tasks.append((future, functools.partial(*call, **options)))
+    pool.tasks.append((future, functools.partial(function, *given, **options)))
     if pool.workers < executor._max_workers:
         pool.workers += 1
         start_actor(scheduler, "pool", functools.partial(pool.work, _initializer_of(executor)))

@@ -70,7 +70,8 @@ def explore(
         if seeds < 1:
             raise InvalidArgumentError(f"seeds must be at least 1, or a list of seeds, not {seeds}")
         seeds = range(seeds)
-    new_world = functools.partial(World, **{"nodes": 3, "in_sync": True, "trace": False} | options)
+    options = {"nodes": 3, "in_sync": True, "trace": False, **options}
+    new_world = functools.partial(World, **options)
     failed = Runs()
     with _prepared(), _collector() as collect, _Progress(seeds, failed, progress) as shown:
         for seed in seeds:

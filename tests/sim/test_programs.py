@@ -2,6 +2,7 @@
 
 import asyncio
 import concurrent.futures
+import doctest
 import functools
 import gc
 import os
@@ -21,7 +22,7 @@ import pytest
 import dkv
 import dkv.aio
 from dkv._views.calls import TEXT_MAX
-from dkv.sim import World, _log, _scheduler, _watchdog
+from dkv.sim import World, _log, _programs, _scheduler, _watchdog
 
 
 def new_world(seed=1):
@@ -55,6 +56,11 @@ def use_everything(client):
         return n * n
 
     assert (square(3), square(3), computed) == (9, 9, [3])
+
+
+def test_the_examples_in_the_docstrings_work():
+    failed, attempted = doctest.testmod(_programs)
+    assert attempted and not failed
 
 
 # ---- clients ----
