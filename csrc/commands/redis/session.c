@@ -215,8 +215,9 @@ static void show_once(session *s, dkv_args args) {
     s->is_shown = true;
 }
 
-static bool fail_with(session *s, dkv_reply refusal) {
+static bool fail_as_busy(session *s, const char *why) {
     char text[DKV_REDIS_ERROR_MAX];
+    dkv_reply refusal = {DKV_ERR_BUSY, DKV_OUTCOME_NOT_APPLIED, .detail = dkv_slice_of(why)};
     dkv_redis_describe(s, &refusal, false, text);
     return dkv_redis_fail(s, "%s", text);
 }
@@ -232,8 +233,7 @@ static dkv_redis_admission admit_write(session *s, bool may_refuse) {
     dkv_redis_admission admission = s->redis->port->admit_write(s, may_refuse);
     if (admission == DKV_REDIS_SHED) {
         dkv_redis_count_busy(s, OVERLOADED);
-        fail_with(s, (dkv_reply){DKV_ERR_BUSY, DKV_OUTCOME_NOT_APPLIED,
-                                 .detail = dkv_slice_of(OVERLOADED)});
+        fail_as_busy(s, OVERLOADED);
     }
     return admission;
 }
@@ -253,7 +253,7 @@ static bool begin_command(session *s, dkv_args args, dkv_slice in, dkv_slice *re
     dkv_request request;
     dkv_redis_admission admission = DKV_REDIS_ADMITTED;
     s->has_more = rest->len;
-    if (s->levels.has_halted) return fail_with(s, dkv_redis_halted());
+    if (s->levels.has_halted) return fail_as_busy(s, DKV_REDIS_HALTED);
     bool is_free = !s->is_stranger && !s->queue.is_open && !dkv_redis_only_listens(s);
     if (is_free && dkv_redis_is_plain(args, &request)) {
         dkv_stats *stats = s->redis->stats;

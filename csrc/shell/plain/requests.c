@@ -146,6 +146,10 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
         dkv_host_refuse(plain->host, &running, DKV_ERR_CANCELLED, refusal);
         return true;
     }
+    if (s->levels.has_halted) {
+        dkv_host_refuse(plain->host, &running, DKV_ERR_BUSY, DKV_REDIS_HALTED);
+        return true;
+    }
     if (is_given_up(c) && writes && !request.local.is_unanswered) {
         dkv_host_refuse(plain->host, &running, DKV_ERR_BUSY,
                         "the client closed the connection while this write was held up; "

@@ -48,7 +48,10 @@ static bool is_given_up(dkv_sim_socket *socket) {
 static dkv_reply check(dkv_sim_socket *socket, const dkv_request *request, char *why) {
     bool writes = dkv_op_writes(request->op);
     dkv_reply refusal = {.outcome = writes ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_NONE};
-    if (is_given_up(socket) && writes && !request->local.is_unanswered) {
+    if (socket->session.levels.has_halted) {
+        refusal.err = DKV_ERR_BUSY;
+        refusal.detail = dkv_slice_of(DKV_REDIS_HALTED);
+    } else if (is_given_up(socket) && writes && !request->local.is_unanswered) {
         refusal.err = DKV_ERR_BUSY;
         refusal.detail = dkv_slice_of("the client has closed the connection");
     } else if (dkv_sim_node_of(socket)->stopping) {

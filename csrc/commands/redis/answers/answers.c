@@ -401,11 +401,6 @@ static bool is_refusal(const dkv_reply *reply) {
     return is_void && (reply->err == DKV_ERR_BUSY || reply->err == DKV_ERR_DEADLINE);
 }
 
-dkv_reply dkv_redis_halted(void) {
-    const char *why = "not run, because the node was too busy for an earlier call of the pipeline";
-    return (dkv_reply){DKV_ERR_BUSY, DKV_OUTCOME_NOT_APPLIED, .detail = dkv_slice_of(why)};
-}
-
 /* Clients decide by the first word whether to try again. go-redis repeats the whole pipeline after
  * NOREPLICAS and TRYAGAIN, also the commands that have succeeded. Nobody repeats after ERR, or an
  * UNKNOWN write. */

@@ -97,9 +97,6 @@ void dkv_redis_print(dkv_redis_session *s, dkv_buf *text, const char *format, ..
  * `writes`: the request is counted in n_writes. */
 void dkv_redis_describe(dkv_redis_session *s, const dkv_reply *reply, bool writes, char *text);
 
-/* The refusal of all that follows after a session has halted (commands/own_client.c). */
-dkv_reply dkv_redis_halted(void);
-
 /* ---- counting.c ---- */
 
 /* Times s->many, which has just begun, until dkv_redis_end_timing. `key` may be empty. */

@@ -56,8 +56,11 @@ typedef struct dkv_redis_levels {
     dkv_level read, write;
     bool awaits_all;
     bool halts;      /* nothing begins after a refusal */
-    bool has_halted; /* there was one */
+    bool has_halted; /* there was one, so the port refuses all requests with BUSY and this text: */
 } dkv_redis_levels;
+
+#define DKV_REDIS_HALTED \
+    "not run, because the node was too busy for an earlier call of the pipeline"
 
 /* Overrides the choice of dkv_redis_policy_apply. Reads never get a lower level. */
 void dkv_redis_levels_apply(const dkv_redis_levels *levels, dkv_request *request);

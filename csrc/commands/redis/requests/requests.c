@@ -58,11 +58,6 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
                       request->commands.len >= DKV_REDIS_MUCH_BYTES;
     s->in_flight++;
     s->redis->work_bytes += request->value.len + DKV_REDIS_COMMAND_BYTES;
-    if (s->levels.has_halted) { /* the request has waited for an earlier one */
-        dkv_reply refusal = dkv_redis_halted();
-        dkv_redis_reply(s, id, &refusal);
-        return true;
-    }
     if (s->redis->port->submit(s, id, request)) return true;
     assert(request->op == DKV_OP_GET && !s->many);
     dkv_redis_tracking_reply(s, id, &(dkv_reply){.err = DKV_ERR_CANCELLED});
