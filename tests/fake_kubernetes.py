@@ -23,9 +23,17 @@ import dkv
 from dkv import tls
 from dkv._admin import restart
 from dkv._cluster.process import is_locked
+from dkv._kubernetes.pod import Pod
 from dkv.new_config import PLAIN_DISTANCE
 
 TOKEN = "the-token"
+OWNER = {"uid": "first"}
+CORE = "/api/v1/namespaces/shop"
+SLICES = (
+    "/apis/discovery.k8s.io/v1/namespaces/shop/endpointslices"
+    "?labelSelector=kubernetes.io/service-name%3Ddb"
+)
+VALUES = {f"key {i}": b"value %d" % i for i in range(200)}
 
 
 class Request(BaseHTTPRequestHandler):
@@ -33,20 +41,46 @@ class Request(BaseHTTPRequestHandler):
         api = self.server
         pods = [{"metadata": {"name": "db-0"}}] * ("db-0" not in api.deleted)
         pods += [
-            {"metadata": {"name": name, "deletionTimestamp": time}}
+            {"metadata": {"name": name, "deletionTimestamp": time, "ownerReferences": [OWNER]}}
             for name, time in sorted(api.deleted.items())
         ]
+        pod = {"spec": {"terminationGracePeriodSeconds": api.grace_s}}
+        own = {"metadata": api.metadata, "spec": {"replicas": api.replicas, "template": pod}}
+        ends = [{"targetRef": {"name": name}, "zone": zone} for name, zone in api.zones.items()]
         found = {
-            "/apis/apps/v1/namespaces/shop/statefulsets/db": {
-                "metadata": api.metadata,
-                "spec": {"replicas": api.replicas},
-            },
-            "/api/v1/namespaces/shop/pods?labelSelector=app%3Ddb": {"items": pods},
+            "/apis/apps/v1/namespaces/shop/statefulsets/db": api.metadata and own,
+            f"{CORE}/pods?labelSelector=app%3Ddb": {"items": pods},
+            f"{CORE}/secrets/{api.secret and api.secret['metadata']['name']}": api.secret,
+            SLICES: {"items": [{"endpoints": ends or None}]},
         }.get(self.path)
+        missing = {"kind": "Status", "details": {"name": self.path.rpartition("/")[2]}}
+        self.reply(200 if found else 404, found or missing)
+
+    def do_POST(self):
+        sent = self.body()
+        if self.path == f"{CORE}/events":
+            self.server.events.append(sent)
+        elif self.path == f"{CORE}/secrets" and not self.server.secret:
+            self.server.secret = sent
+        else:
+            return self.reply(409, {})
+        return self.reply(201, sent)
+
+    def do_PATCH(self):
+        assert self.path == f"{CORE}/secrets/db"
+        for part, entries in self.body().items():
+            self.server.secret[part] |= entries
+        self.reply(200, self.server.secret)
+
+    def body(self):
+        return json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+
+    def reply(self, status, body):
         is_allowed = self.headers["Authorization"] == f"Bearer {TOKEN}"
-        self.send_response(api.error or (200 if found and is_allowed else 400))
+        error = self.server.error or (None if is_allowed else 401)
+        self.send_response(error or status)
         self.end_headers()
-        self.wfile.write(json.dumps(found).encode())
+        self.wfile.write(b"no" if error else json.dumps(body).encode())
 
     def log_message(self, *_):
         pass
@@ -57,7 +91,10 @@ class Api(ThreadingHTTPServer):
 
     def __init__(self, account):
         super().__init__(("127.0.0.1", 0), Request)
-        self.replicas, self.metadata, self.deleted, self.error = 3, {}, {}, None
+        self.metadata = OWNER | {"labels": {"app.kubernetes.io/name": "dkv"}}
+        """That of the StatefulSet, or None if there is none."""
+        self.replicas, self.grace_s, self.deleted, self.zones = 3, 3600, {}, {}
+        self.secret, self.events, self.error = None, [], None
         tls.issue(account, {"api": ["127.0.0.1"]})
         shutil.copy(account / "authority.pem", account / "ca.crt")
         (account / "token").write_text(TOKEN)
@@ -65,6 +102,10 @@ class Api(ThreadingHTTPServer):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(account / "api.pem", account / "api.key")
         self.socket = context.wrap_socket(self.socket, server_side=True)
+
+
+def has_all_values(client):
+    return client.get_many(list(VALUES)) == list(VALUES.values())
 
 
 class Step:
@@ -89,9 +130,9 @@ class Step:
         self.await_log(f"waits to stop: {reason}")
         assert self.process.poll() is None
 
-    def ends(self):
+    def ends(self, status=0):
         wait_until(lambda: self.process.poll() is not None, lambda: f"the end:\n{self.log}")
-        assert self.process.returncode == 0, self.log
+        assert self.process.returncode == status, self.log
 
     def kill(self):
         with contextlib.suppress(ProcessLookupError):
@@ -168,6 +209,25 @@ class StatefulSet(contextlib.ExitStack):
         """Marks a pod as deleted, and returns its preStop hook."""
         self.api.deleted[f"db-{number}"] = f"2030-01-01T00:00:{next(self._serials)}Z"
         return self._run("stop", number, variables)
+
+    def prepare(self, **variables):
+        """Returns Helm's job."""
+        return self._run("prepare", 0, variables)
+
+    def enter(self, number, monkeypatch):
+        """Makes this process part of a pod."""
+        for name, value in self.environment(number).items():
+            monkeypatch.setenv(name, value)
+        return Pod.from_environment()
+
+    def install(self, replicas, **variables):
+        """Returns a client of a new cluster that has `VALUES`."""
+        self.api.replicas = replicas
+        self.start(*range(replicas), **variables)
+        self.await_members(replicas)
+        client = self.client()  # an earlier one may reach a late starter through a killed pod
+        wait_for_success(lambda: client.put_many(VALUES))
+        return client
 
     def client(self):
         seeds = [self.address.format(number=i) for i in range(3)]

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import dkv
-from dkv._kubernetes.api import Api, ApiError
+from dkv._kubernetes.api import Api
 from dkv.errors import InvalidArgumentError
 
 FOUNDERS = 3
@@ -35,17 +35,36 @@ def running_change(client: dkv.Client) -> str | None:
 
 
 @dataclass(frozen=True)
-class Pod:
-    """Its name is also the id of its node."""
+class Release:
+    """What the nodes' pods and Helm's job know about their installation."""
 
-    name: str
+    api: Api
+
     founders: tuple[str, ...]
     """The addresses of the first three pods."""
 
+    @classmethod
+    def called(cls, name: str) -> "Release":
+        """The installation in which this process runs, whose StatefulSet has this name."""
+        host, port = variable("KUBERNETES_SERVICE_HOST"), variable("KUBERNETES_SERVICE_PORT")
+        account = Path(os.environ.get("DKV_POD_ACCOUNT", ACCOUNT))
+        founders = tuple(one.partition("=")[2] for one in variable("DKV_NODE_NODES").split())
+        return cls(Api(host, int(port), account, name), founders)
+
+    def is_surplus(self, node: str, replicas: int) -> bool:
+        """Whether this node belongs to a pod that the cluster can lose at this size."""
+        parts = re.fullmatch(rf"{re.escape(self.api.name)}-(\d+)", node)
+        return parts is not None and int(parts[1]) >= max(replicas, FOUNDERS)
+
+
+@dataclass(frozen=True)
+class Pod(Release):
+    """Its name is also the id of its node."""
+
+    name: str
+
     address_format: str
     """The address of any later pod, with "{number}" in place of its number."""
-
-    api: Api
 
     pause_s: int
     """For this long after a pod has started, DNS caches may have an old answer for its name."""
@@ -56,12 +75,8 @@ class Pod:
         name = variable("DKV_NODE_ID")
         if not (parts := re.fullmatch(r"(.+)-\d+", name)):
             raise InvalidArgumentError(f"DKV_NODE_ID: {name!r} is not a pod of a StatefulSet")
-        host, port = variable("KUBERNETES_SERVICE_HOST"), variable("KUBERNETES_SERVICE_PORT")
-        account = Path(os.environ.get("DKV_POD_ACCOUNT", ACCOUNT))
-        founders = tuple(one.partition("=")[2] for one in variable("DKV_NODE_NODES").split())
-        api = Api(host, int(port), account, parts[1])
-        pause_s = int(variable("DKV_POD_PAUSE_SECONDS"))
-        return cls(name, founders, variable("DKV_POD_ADDRESS"), api, pause_s)
+        release, pause_s = Release.called(parts[1]), int(variable("DKV_POD_PAUSE_SECONDS"))
+        return cls(release.api, release.founders, name, variable("DKV_POD_ADDRESS"), pause_s)
 
     @property
     def number(self) -> int:
@@ -79,11 +94,6 @@ class Pod:
         name = self.api.name
         return [dkv.Member(f"{name}-{i}", address=self.address(i)) for i in range(replicas)]
 
-    def is_surplus(self, node: str, replicas: int) -> bool:
-        """Whether this node belongs to a pod that the cluster can lose at this size."""
-        parts = re.fullmatch(rf"{re.escape(self.api.name)}-(\d+)", node)
-        return parts is not None and int(parts[1]) >= max(replicas, FOUNDERS)
-
     def connect(self) -> dkv.Client:
         """A client that asks the founders, and then this pod, for the cluster map."""
         numbers = dict.fromkeys([*range(FOUNDERS), self.number])
@@ -100,8 +110,8 @@ class Pod:
         while True:
             try:
                 reason = attempt()
-            except (dkv.Error, ApiError) as error:
-                reason = str(error)
+            except Exception as error:  # Kubernetes stops a pod whose hook fails, for any reason
+                reason = str(error) or repr(error)
             if not reason:
                 return
             if reason != logged:

@@ -9,12 +9,19 @@ Kubernetes sends SIGTERM when the hook returns. The first rule that fits applies
    address. Three quick restarts could leave them with no replica that they can reach.
 3. It is a founder: keep serving, because fewer nodes cannot hold three copies.
 4. Remove all surplus members in one plan, but never declare a node lost.
+
+Rule 1 needs proof. An API that refuses, or a name that doesn't resolve, may work again soon.
 """
 
+import contextlib
+import math
 import time
+from http import HTTPStatus
 
 import dkv
 from dkv._admin import restart
+from dkv._kubernetes import network, planning
+from dkv._kubernetes.api import ApiError, StatefulSet
 from dkv._kubernetes.pod import FOUNDERS, POLL_S, Pod, running_change
 
 SETTLE_S = 2.0
@@ -22,6 +29,11 @@ SETTLE_S = 2.0
 
 SILENCE_S = 10.0
 """A node that does not answer for this long serves nobody. One missed answer may be due to load."""
+
+EVENT_S = 300.0
+"""How often a scale-down that is stuck is reported."""
+
+REFUSALS = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 
 def await_release(pod: Pod) -> None:
@@ -35,31 +47,44 @@ class _Hook:
     def __init__(self, pod: Pod) -> None:
         self._pod = pod
         self._silent_since: float | None = None
+        self._warned = -math.inf
 
     def attempt(self) -> str | None:
         """Returns the reason to wait, if there is one."""
         pod = self._pod
-        if not (replicas := pod.api.replicas()):
-            return None
-        terminating = pod.api.terminating()  # first, so that the survey is newer
+        try:
+            wanted = pod.api.stateful_set()
+            if not wanted.replicas:
+                return None
+            terminating = pod.api.terminating()  # first, so that the survey is newer
+        except ApiError as error:
+            # Deleting the namespace also deletes the account with which this pod could ask.
+            if error.status in REFUSALS and network.service_is_gone():
+                return None
+            raise
+        if terminating.get(pod.name) not in (None, wanted.uid):
+            return None  # the release was uninstalled, and installed again
         try:
             client = pod.connect()
         except dkv.Error as error:
-            return self._silent(str(error))
+            return self._unless_silent(str(error))
         with client:
             answers = restart.survey(client)
             if pod.name not in answers:
                 return None
             if not answers[pod.name]:
-                return self._silent("its node does not answer")
+                return self._unless_silent("its node cannot be reached at its address")
             self._silent_since = None
-            if pod.number < replicas:
-                return self._obstacle(answers, terminating)
+            if pod.number < wanted.replicas:
+                return self._obstacle(answers, list(terminating))
             if pod.number < FOUNDERS:
-                return f"the cluster needs {FOUNDERS} replicas: scale it up again, or to 0"
-            return self._remove_surplus(client, replicas)
+                return self._stuck(wanted, f"the cluster needs {FOUNDERS} replicas, or 0")
+            return self._remove_surplus(client, wanted, answers)
 
-    def _silent(self, reason: str) -> str | None:
+    def _unless_silent(self, reason: str) -> str | None:
+        if network.node_is_healthy(self._pod.address(self._pod.number)):
+            self._silent_since = None
+            return reason
         self._silent_since = self._silent_since or time.monotonic()
         return reason if time.monotonic() < self._silent_since + SILENCE_S else None
 
@@ -76,24 +101,38 @@ class _Hook:
                 return f"{node} has just started, and clients may not know its address yet"
         return None
 
-    def _remove_surplus(self, client: dkv.Client, replicas: int) -> str | None:
+    def _remove_surplus(
+        self, client: dkv.Client, wanted: StatefulSet, answers: restart.Answers
+    ) -> str | None:
         pod = self._pod
         if reason := running_change(client):
-            return reason
+            return reason if all(answers.values()) else self._stuck(wanted, reason)
         if pod.name not in client.nodes:
             return None
-        surplus = [node for node in client.nodes if pod.is_surplus(node, replicas)]
-        plan = client.plan(remove=surplus)
-        if plan.lost:
-            return (
-                f"no answer from {plan.lost}, whose keys must move too: scale up again, or give "
-                "them up with `dkv plan remove`"
-            )
-        if plan.awaited:
-            return f"no answer from {', '.join(plan.awaited)}"
+        try:
+            plan = planning.removal(client, pod, wanted.replicas)
+        except (dkv.UnavailableError, dkv.NoSpaceError, dkv.OutOfMemoryError) as error:
+            return self._stuck(wanted, str(error))
+        if late := planning.lateness(plan, wanted.grace_s):
+            pod.log(self._stuck(wanted, late))  # the estimate may be too high, so it tries
+        surplus = [node for node in plan.before.nodes if node not in plan.ring]
         pod.log(f"removes {', '.join(surplus)} from the cluster")
         try:
             plan.apply(timeout=POLL_S)  # the next attempt notices if this pod's own node hangs
         except dkv.TimeoutError:
             return "the change has begun"
         return None
+
+    def _stuck(self, wanted: StatefulSet, reason: str) -> str:
+        """Reports a scale-down that may not finish before Kubernetes kills this pod."""
+        pod = self._pod
+        if time.monotonic() >= self._warned + EVENT_S:
+            message = (
+                f"{pod.name} cannot leave the cluster: {reason}. Fix that, or scale up again. "
+                f"Kubernetes kills the pod {wanted.grace_s:.0f} seconds after its deletion, even "
+                "if it still holds keys."
+            )
+            with contextlib.suppress(ApiError):
+                pod.api.warn(wanted.uid, "ScaleDownBlocked", message)
+                self._warned = time.monotonic()
+        return reason

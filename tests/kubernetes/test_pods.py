@@ -5,39 +5,11 @@ import subprocess
 import sys
 
 import pytest
-from fake_kubernetes import StatefulSet
-from processes import wait_for_success, wait_until
+from fake_kubernetes import has_all_values
+from processes import wait_until
 
 import dkv
 from dkv._kubernetes import identity, joining
-from dkv._kubernetes.pod import Pod
-
-VALUES = {f"key {i}": b"value %d" % i for i in range(200)}
-
-
-@pytest.fixture
-def pods(tmp_path):
-    with StatefulSet(tmp_path) as made:
-        yield made
-
-
-def install(pods, replicas):
-    pods.api.replicas = replicas
-    pods.start(*range(replicas))
-    pods.await_members(replicas)
-    client = pods.client()  # an earlier one may reach a late starter through a pod that is killed
-    wait_for_success(lambda: client.put_many(VALUES))
-    return client
-
-
-def has_all_values(client):
-    return client.get_many(list(VALUES)) == list(VALUES.values())
-
-
-def enter(pods, number, monkeypatch):
-    for name, value in pods.environment(number).items():
-        monkeypatch.setenv(name, value)
-    return Pod.from_environment()
 
 
 def ids(client):
@@ -48,7 +20,7 @@ def ids(client):
 
 
 def test_a_pod_joins_and_leaves(pods):
-    install(pods, 4)
+    pods.install(4)
     pods.api.replicas = 3
     pods.delete(3).ends()
     pods.nodes[3].ends()
@@ -57,7 +29,7 @@ def test_a_pod_joins_and_leaves(pods):
 
 @pytest.mark.slow
 def test_three_pods_join_as_a_team_leave_together_and_return_on_their_volumes(pods):
-    install(pods, 3)
+    pods.install(3)
     for _ in range(2):
         pods.api.replicas = 6
         pods.start(3, 4)
@@ -77,18 +49,18 @@ def test_three_pods_join_as_a_team_leave_together_and_return_on_their_volumes(po
 
 @pytest.mark.slow
 def test_pods_that_never_start_or_have_just_died_are_left_out(pods, monkeypatch):
-    install(pods, 3)
+    pods.install(3)
     pods.api.replicas = 6
     pods.start(3, 4)
     pods.nodes[3].await_log("waits to join: not running yet: db-5")
     pods.kill(4)
-    joining.join(enter(pods, 3, monkeypatch), gather_s=0)
+    joining.join(pods.enter(3, monkeypatch), gather_s=0)
     assert has_all_values(pods.await_members(4))
 
 
 @pytest.mark.slow
 def test_new_pods_join_when_dns_caches_can_know_them(pods):
-    client = install(pods, 3)
+    client = pods.install(3)
     pods.api.replicas = 4
     pods.start(3, DKV_POD_PAUSE_SECONDS="3600")
     pods.nodes[3].await_log("waits to join: the new pods have just started")
@@ -100,12 +72,12 @@ def test_new_pods_join_when_dns_caches_can_know_them(pods):
 
 @pytest.mark.slow
 def test_a_new_pod_is_not_ready_before_it_has_its_keys(pods, monkeypatch):
-    client = install(pods, 3)
+    client = pods.install(3)
     pods.kill(1)  # holds the change in its first step
     pods.api.replicas = 4
     pods.start(3)
     with pytest.raises(dkv.TimeoutError):
-        client.plan(add=enter(pods, 3, monkeypatch).members(4)[3:]).apply(timeout=1)
+        client.plan(add=pods.enter(3, monkeypatch).members(4)[3:]).apply(timeout=1)
     pods.nodes[3].await_log("a change is running (step 1 of 4), and waits for db-1")
 
     def is_joining():
@@ -121,7 +93,7 @@ def test_a_new_pod_is_not_ready_before_it_has_its_keys(pods, monkeypatch):
 
 @pytest.mark.slow
 def test_a_new_pod_waits_for_a_dead_member_and_can_be_scaled_away_meanwhile(pods):
-    client = install(pods, 3)
+    client = pods.install(3)
     pods.kill(1)
     pods.api.replicas = 4
     pods.start(3)
@@ -135,11 +107,14 @@ def test_a_new_pod_waits_for_a_dead_member_and_can_be_scaled_away_meanwhile(pods
 
 @pytest.mark.slow
 def test_scaling_down_never_gives_up_a_dead_pod(pods):
-    client = install(pods, 5)
+    client = pods.install(5)
     pods.kill(4)
     pods.api.replicas = 3
     hook = pods.delete(3)
     hook.waits("no answer from db-4, whose keys must move too")
+    (event,) = pods.api.events
+    assert (event["type"], event["involvedObject"]["uid"]) == ("Warning", "first")
+    assert "no answer from db-4" in event["message"] and "scale up again" in event["message"]
     assert (client.change(), len(client.nodes)) == (None, 5)
     pods.start(4)
     hook.ends()
@@ -148,10 +123,11 @@ def test_scaling_down_never_gives_up_a_dead_pod(pods):
 
 @pytest.mark.slow
 def test_a_founder_stays_until_no_replicas_are_wanted(pods):
-    install(pods, 3)
+    pods.install(3)
     pods.api.replicas = 2
     hook = pods.delete(2)
     hook.waits("the cluster needs 3 replicas")
+    assert "db-2 cannot leave the cluster: the cluster needs 3" in pods.api.events[0]["message"]
     pods.api.replicas = 0
     hook.ends()
     assert has_all_values(pods.await_members(3))
@@ -159,7 +135,7 @@ def test_a_founder_stays_until_no_replicas_are_wanted(pods):
 
 @pytest.mark.slow
 def test_a_start_with_too_few_replicas_is_reported(pods):
-    install(pods, 4)
+    pods.install(4)
     pods.kill(0, 1, 2, 3)
     pods.api.replicas = 3
     pods.start(0, 1, 2)
@@ -171,7 +147,7 @@ def test_a_start_with_too_few_replicas_is_reported(pods):
 
 @pytest.mark.slow
 def test_deleted_pods_stop_in_the_order_of_their_deletion(pods):
-    install(pods, 3)
+    pods.install(3)
     first, second = pods.delete(2), pods.delete(1)
     first.ends()
     second.waits("db-2 stops first")
@@ -184,7 +160,7 @@ def test_deleted_pods_stop_in_the_order_of_their_deletion(pods):
 
 @pytest.mark.slow
 def test_a_pod_waits_until_clients_can_find_the_nodes_that_have_just_started(pods):
-    client = install(pods, 3)
+    client = pods.install(3)
     hook = pods.delete(0, DKV_POD_PAUSE_SECONDS="3600")
     hook.waits("db-1 has just started")
     hook.kill()
@@ -196,29 +172,10 @@ def test_a_pod_waits_until_clients_can_find_the_nodes_that_have_just_started(pod
 @pytest.mark.slow
 @pytest.mark.parametrize("dead", [(1,), (0, 1, 2)])
 def test_a_pod_whose_node_is_dead_waits_for_nobody(pods, dead):
-    install(pods, 3)
+    pods.install(3)
     pods.api.deleted["db-0"] = "2020-01-01T00:00:00Z"
     pods.kill(*dead)
     pods.delete(1).ends()
-
-
-@pytest.mark.slow
-def test_a_failing_api_is_no_reason_to_stop(pods):
-    install(pods, 3)
-    pods.api.error = 503
-    hook = pods.delete(0)
-    hook.waits("the Kubernetes API replies 503")
-    pods.api.error = None
-    hook.ends()
-
-
-def test_no_replicas_are_wanted_while_the_release_is_deleted(pods, monkeypatch):
-    api = enter(pods, 0, monkeypatch).api
-    assert api.replicas() == 3
-    for pods.api.error in (401, 403, 404):
-        assert api.replicas() == 0
-    pods.api.error, pods.api.metadata = None, {"deletionTimestamp": "2030-01-01T00:00:00Z"}
-    assert api.replicas() == 0
 
 
 # ---- the cluster id ----
@@ -228,7 +185,7 @@ def test_no_replicas_are_wanted_while_the_release_is_deleted(pods, monkeypatch):
 def test_the_id_differs_between_installations_with_the_same_name(pods, monkeypatch):
     def id_of_new_volume(number=0):
         shutil.rmtree(pods.volume(number), ignore_errors=True)
-        return identity.cluster_id(enter(pods, number, monkeypatch))
+        return identity.cluster_id(pods.enter(number, monkeypatch))
 
     found = [id_of_new_volume()]
     assert id_of_new_volume(1) == found[0]
@@ -242,7 +199,7 @@ def test_the_id_differs_between_installations_with_the_same_name(pods, monkeypat
 
 @pytest.mark.slow
 def test_the_id_outlasts_new_certificates_and_then_a_lost_volume(pods):
-    before = ids(install(pods, 3))
+    before = ids(pods.install(3))
     pods.kill(0, 1, 2)
     pods.new_certificates()
     pods.start(0, 1, 2)
@@ -255,7 +212,7 @@ def test_the_id_outlasts_new_certificates_and_then_a_lost_volume(pods):
 
 
 def test_a_given_id_replaces_that_of_the_volume(pods, monkeypatch):
-    pod = enter(pods, 0, monkeypatch)
+    pod = pods.enter(0, monkeypatch)
     (pods.volume(0) / "cluster-id").write_text("1111111111111111\n")
     monkeypatch.setenv("DKV_NODE_CLUSTER_ID", "0123456789abcdef")
     assert identity.cluster_id(pod) == "0123456789abcdef"

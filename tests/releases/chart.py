@@ -110,6 +110,18 @@ class RefusedError(Exception):
     """The chart does not accept the values."""
 
 
+def made_by(job: Object) -> Iterator[Object]:
+    """The Secret that this job creates or completes, if any."""
+    for variable in job["spec"]["template"]["spec"]["containers"][0]["env"]:
+        task = json.loads(variable["value"]) if variable["name"] == "DKV_POD_TASK" else {}
+        if wanted := task.get("secret"):
+            from dkv._kubernetes.secret import TLS_FILES  # 0.6.0 lacks it
+
+            metadata = wanted["metadata"] | {"name": task["name"]}
+            data = dict.fromkeys([*TLS_FILES, *wanted["passwords"]], "")
+            yield {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data}
+
+
 def render(chart: Path, values: Object) -> dict[str, Object]:
     """The objects by kind and name."""
     command = [HELM.install(), "template", "db", chart, "--namespace=shop", "--values=-"]
@@ -120,6 +132,7 @@ def render(chart: Path, values: Object) -> dict[str, Object]:
     if done.returncode:
         raise RefusedError(" ".join(done.stderr.split()))
     objects = [one for one in yaml.safe_load_all(done.stdout) if one]
+    objects += [secret for one in objects if one["kind"] == "Job" for secret in made_by(one)]
     for secret in (one for one in objects if one["kind"] == "Secret"):
         secret["data"] = dict.fromkeys(secret.get("data", {}) | secret.pop("stringData", {}), "")
     return {f"{one['kind']} {one['metadata']['name']}": one for one in objects}

@@ -49,17 +49,17 @@ HARMFUL = [
     ("  clusterIP: None\n", "", "Service db: clusterIP was None, is (not set)"),
     ("kind: Role, name", "kind: ClusterRole, name", "RoleBinding db: roleRef was"),
     ("verbs: [list]", "verbs: [get]", "Role db: right to list pods is gone"),
-    ("{app: {{ .Release.Name }}-backup}", "{app: x}", "Deployment db-backup: selector was"),
-    ("Name }}-redis\n", "Name }}-clients\n", "Service db-redis is gone"),
+    ("{app: {{ $name }}-backup}", "{app: x}", "Deployment db-backup: selector was"),
+    ("name }}-redis\n", "name }}-clients\n", "Service db-redis is gone"),
     ("kind: StatefulSet", "kind: Deployment", "StatefulSet db is gone"),
-    ("  authority.key:", "  ca.key:", "Secret db: key authority.key is gone"),
-    ("helm.sh/resource-policy: keep", "a: b", "Secret db: resource policy is gone"),
+    ('ternary "password"', 'ternary "login"', "Secret db: key password is gone"),
+    ('"helm.sh/resource-policy" "keep"', '"a" "b"', "Secret db: resource policy is gone"),
     ("mountPath: /var/lib/dkv", "mountPath: /data", "mount /var/lib/dkv is gone"),
     ("{name: data, mountPath", "{name: temporary, mountPath", "has claim template data is gone"),
     ("containerPort: 8001", "containerPort: 6379", "port client was 8001, is 6379"),
     ("port: 6379", "port: 6380", "Service db-redis: port redis was"),
     ("%s.svc:7001", "%s.svc.cluster.local:7001", "DKV_NODE_NODES was"),
-    ("runAsUser: 7001", "runAsUser: 1000", "StatefulSet db: runAsUser was 7001"),
+    ('"runAsUser" 7001', '"runAsUser" 1000', "StatefulSet db: runAsUser was 7001"),
     ('"secret"', '"credentials"', "the values are refused"),
 ]
 
@@ -86,8 +86,8 @@ def test_the_check_finds_what_an_existing_secret_would_lack(folder, old, new, ne
     [
         ("image: dkv-node", "image: dkv-node:later"),
         ("periodSeconds: 2", "periodSeconds: 3"),
-        ("  client.key:", "  more: bW9yZQ==\n  client.key:"),
-        ("targetPort: client}", "targetPort: client}\n    - {name: more, port: 1}"),
+        ("$passwords := list", '$passwords := list "more"'),
+        ("    - {name: redis,", "    - {name: more, port: 1}\n    - {name: redis,"),
     ],
 )
 def test_the_check_accepts_additions_and_changes_of_pods(folder, old, new):

@@ -23,7 +23,7 @@ typedef struct dkv_issue {
  * expired) or IO, with a sentence in `why` (DKV_DETAIL_MAX bytes). */
 int dkv_issue_certificate(const dkv_issue *wanted, char *why);
 
-#define DKV_ISSUE_HOSTS_MAX 2048u /* bytes */
+#define DKV_ISSUE_HOSTS_MAX 16384u /* bytes */
 
 /* Writes the `hosts` with which the certificate of `name` was made; "" if it has none, does not
  * exist or cannot be read. */

@@ -1,5 +1,9 @@
 # The values of dkv's chart. docs/kubernetes.md in dkv's manual explains how to use them.
 
+# The name of the StatefulSet, with which all other names begin. By default that of the release, or
+# RELEASE-dkv if this chart is a dependency. Another name means another, empty cluster.
+fullnameOverride: ""
+
 # The image that you have built from node/Containerfile, in the same version as this chart.
 image: dkv-node
 imagePullPolicy: IfNotPresent
@@ -21,7 +25,15 @@ storageClass: ""
 antiAffinity: true
 nodeSelector: {}
 tolerations: []
+# In addition to antiAffinity. The backup and Helm's jobs get only the part nodeAffinity.
+affinity: {}
+priorityClassName: ""
+podLabels: {}
 podAnnotations: {}
+# Overrides single fields. The user and the group are 7001, except on OpenShift, which assigns them.
+podSecurityContext: {}
+# More variables for the nodes and the backup, such as [{name: TZ, value: UTC}].
+extraEnv: []
 
 # How long a deleted pod may keep serving, for example while its keys move to other pods.
 terminationGracePeriodSeconds: 3600

@@ -1,10 +1,26 @@
+{{/* `helm upgrade --reuse-values` leaves out values that the previous chart did not have, so the
+     templates must work without those that came after 0.6.0. */}}
+
+{{/* The name of the StatefulSet, with which all other names begin. As a dependency, the chart leaves
+     the name of the release to its parent, unless it has that name already, as in 0.6.0. */}}
+{{- define "dkv.name" -}}
+{{- $name := .Values.fullnameOverride | default .Release.Name }}
+{{- if not (or .Values.fullnameOverride .Chart.IsRoot) }}
+{{- $found := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if ne (dig "metadata" "labels" "app.kubernetes.io/name" "" $found) "dkv" }}
+{{- $name = print $name "-" (lower .Chart.Name) }}
+{{- end }}
+{{- end }}
+{{- $name }}
+{{- end }}
+
 {{- define "dkv.labels" -}}
 app.kubernetes.io/name: dkv
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ include "dkv.name" . }}
 {{- end }}
 
 {{- define "dkv.secret" -}}
-{{ .Values.existingSecret | default .Release.Name }}
+{{ .Values.existingSecret | default (include "dkv.name" .) }}
 {{- end }}
 
 {{/* The Secret's key for the password of this user. */}}
@@ -23,37 +39,37 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 
 {{/* The address of a pod that joins, with "{number}" in place of its number. */}}
 {{- define "dkv.address" -}}
-{{ .Release.Name }}-{number}.{{ .Release.Name }}.{{ .Release.Namespace }}.svc:7001
+{{ include "dkv.name" . }}-{number}.{{ include "dkv.name" . }}.{{ .Release.Namespace }}.svc:7001
 {{- end }}
 
 {{/* The same for the first three pods, which have their own Services. A cluster that began without
      this chart keeps the names that are in its map and its certificates. */}}
 {{- define "dkv.founderAddress" -}}
-{{- $own := printf "%s-{number}.%s.svc:7001" .Release.Name .Release.Namespace }}
+{{- $own := printf "%s-{number}.%s.svc:7001" (include "dkv.name" .) .Release.Namespace }}
 {{- .Values.clusterId | empty | ternary $own (include "dkv.address" .) }}
 {{- end }}
 
-{{/* What the pods of nodes and of the backup share. */}}
-{{- define "dkv.pod" -}}
-enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 7001
-  fsGroup: 7001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
-{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" }}
-{{- with get $.Values $key }}
-{{ $key }}: {{ toJson . }}
+{{/* The value of DKV_NODE_NODES. Other pods join these three. */}}
+{{- define "dkv.founders" -}}
+{{- $founders := list }}
+{{- range until 3 }}
+{{- $address := include "dkv.founderAddress" $ | replace "{number}" (toString .) }}
+{{- $founders = printf "%s-%d=%s" (include "dkv.name" $) . $address | append $founders }}
 {{- end }}
-{{- end }}
+{{- join " " $founders }}
 {{- end }}
 
-{{- define "dkv.container" -}}
-image: {{ quote .Values.image }}
-imagePullPolicy: {{ .Values.imagePullPolicy }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+{{/* The names in the generated certificate, as JSON. One certificate serves all pods, so that
+     scaling needs no new one. It has the id of every possible node. */}}
+{{- define "dkv.hosts" -}}
+{{- $name := include "dkv.name" . }}
+{{- $hosts := list "localhost" "127.0.0.1" }}
+{{- range until 100 }}{{ $hosts = append $hosts (printf "%s-%d" $name .) }}{{ end }}
+{{- $inNamespace := print "." .Release.Namespace }}
+{{- $inCluster := print $inNamespace ".svc" }}
+{{- range $domain := list "" $inNamespace $inCluster (print $inCluster "." .Values.clusterDomain) }}
+{{- $hosts = append $hosts (print "*." $name $domain) }}
+{{- range list "-redis" "-0" "-1" "-2" }}{{ $hosts = append $hosts (print $name . $domain) }}{{ end }}
+{{- end }}
+{{- uniq $hosts | toJson }}
 {{- end }}

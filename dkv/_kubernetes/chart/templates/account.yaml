@@ -1,29 +1,40 @@
-# A pod reads how many replicas are wanted, and which other pods are stopping.
+{{- $name := include "dkv.name" . }}
+# A pod reads how many replicas are wanted, which other pods are stopping, and their zones. The
+# account outlasts `helm uninstall`, so that the pods can find out that their StatefulSet is gone.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels: {{- include "dkv.labels" . | nindent 4 }}
+  annotations: {helm.sh/resource-policy: keep}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels: {{- include "dkv.labels" . | nindent 4 }}
+  annotations: {helm.sh/resource-policy: keep}
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
-    resourceNames: [{{ .Release.Name }}]
+    resourceNames: [{{ $name }}]
     verbs: [get]
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [list]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels: {{- include "dkv.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .Release.Name }}}
+  annotations: {helm.sh/resource-policy: keep}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ .Release.Name }}, namespace: {{ quote .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}

@@ -1,3 +1,4 @@
+{{- $name := include "dkv.name" . }}
 {{- $backup := .Values.backup }}
 {{- if $backup.url }}
 {{- $seeds := list }}
@@ -7,21 +8,23 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ .Release.Name }}-backup
+  name: {{ $name }}-backup
   labels: {{- include "dkv.labels" . | nindent 4 }}
 spec:
   replicas: {{ min 1 .Values.replicas }}
   strategy: {type: Recreate} # an archive has one writer
   selector:
-    matchLabels: {app: {{ .Release.Name }}-backup}
+    matchLabels: {app: {{ $name }}-backup}
   template:
     metadata:
       labels:
-        app: {{ .Release.Name }}-backup
+        app: {{ $name }}-backup
         {{- include "dkv.labels" . | nindent 8 }}
+        {{- include "dkv.podLabels" . | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "dkv.pod" . | nindent 6 }}
+      affinity: {{ include "dkv.nodeAffinity" . }}
       {{- with $backup.serviceAccount }}
       serviceAccountName: {{ quote . }}
       {{- end }}
@@ -35,7 +38,7 @@ spec:
             - sh
             - -c
             - trap exit TERM; until curl --fail --insecure -sS -m 5 "$0"; do sleep 2; done
-            - {{ $scheme }}://{{ .Release.Name }}-redis:6379/ready
+            - {{ $scheme }}://{{ $name }}-redis:6379/ready
           resources: {{ toJson $backup.resources }}
       containers:
         - name: backup
@@ -47,6 +50,7 @@ spec:
             - {name: DKV_TLS, value: /run/secrets/dkv}
             - {name: HOME, value: /var/tmp}
             - {name: TMPDIR, value: /var/tmp}
+            {{- include "dkv.extraEnv" . | nindent 12 }}
           {{- with $backup.secret }}
           envFrom: [{secretRef: {name: {{ quote . }}}}]
           {{- end }}
@@ -60,13 +64,7 @@ spec:
       volumes:
         - {name: temporary, emptyDir: {}}
         - name: tls
-          secret:
-            secretName: {{ include "dkv.secret" . | quote }}
-            defaultMode: 0440
-            items:
-              {{- range list "authority.pem" "client.pem" "client.key" }}
-              - {key: {{ . }}, path: {{ . }}}
-              {{- end }}
+          secret: {{- include "dkv.clientFiles" . | nindent 12 }}
         {{- with $backup.claim }}
         - {name: archive, persistentVolumeClaim: {claimName: {{ quote . }}}}
         {{- end }}

@@ -1,6 +1,8 @@
+{{- $name := include "dkv.name" . }}
 {{- /* The mistakes that values.schema.json cannot explain. */}}
-{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" .Release.Name) }}
-{{- fail "the release's name must begin with a letter, and have no dots and at most 52 bytes" }}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $name) }}
+{{- $rule := "must begin with a letter, and have no dots and at most 52 bytes" }}
+{{- fail (printf "the name %s %s: rename the release, or set fullnameOverride" $name $rule) }}
 {{- end }}
 {{- if has (int .Values.replicas) (list 1 2) }}
 {{- fail "replicas must be 0, or at least 3: each key has three copies" }}
@@ -13,4 +15,9 @@
 {{- end }}
 {{- if and (hasPrefix "/" .Values.backup.url) (not .Values.backup.claim) }}
 {{- fail "a path in backup.url needs backup.claim, the volume to mount at /backups" }}
+{{- end }}
+{{- range list "app" "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
+{{- if hasKey ($.Values.podLabels | default dict) . }}
+{{- fail (printf "podLabels cannot set %s, because the chart does" .) }}
+{{- end }}
 {{- end }}

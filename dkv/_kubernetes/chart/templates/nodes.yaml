@@ -1,6 +1,5 @@
-{{- $name := .Release.Name }}
+{{- $name := include "dkv.name" . }}
 {{- $address := include "dkv.address" . }}
-{{- $founder := include "dkv.founderAddress" . }}
 {{- $scheme := .Values.clientTLS | ternary "HTTPS" "HTTP" }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -35,6 +34,7 @@ spec:
       labels:
         app: {{ $name }}
         {{- include "dkv.labels" . | nindent 8 }}
+        {{- include "dkv.podLabels" . | nindent 8 }}
       annotations:
         # Nodes reload their users and certificates. These settings need a restart.
         checksum/settings: {{ list .Values.settings .Values.auth | toJson | sha256sum | quote }}
@@ -43,13 +43,8 @@ spec:
       {{- include "dkv.pod" . | nindent 6 }}
       serviceAccountName: {{ $name }}
       terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
-      {{- if .Values.antiAffinity }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {app: {{ $name }}}
+      {{- with include "dkv.affinity" . | fromJson }}
+      affinity: {{ toJson . }}
       {{- end }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
@@ -68,11 +63,8 @@ spec:
           env:
             - name: DKV_NODE_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: DKV_NODE_NODES # the founders; other pods join them
-              value: >-
-                {{- range until 3 }}
-                {{ $name }}-{{ . }}={{ replace "{number}" (toString .) $founder }}
-                {{- end }}
+            - {name: DKV_NODE_NODES, value: {{ include "dkv.founders" . | quote }}}
+            - {name: DKV_NODE_LISTEN, value: "::"} # IPv4 too
             - {name: DKV_NODE_CLUSTER, value: {{ $name }}}
             {{- with .Values.clusterId }}
             - {name: DKV_NODE_CLUSTER_ID, value: {{ quote . }}}
@@ -81,9 +73,11 @@ spec:
             - {name: DKV_NODE_STANDALONE, value: {{ quote .Values.standalone }}}
             - {name: DKV_NODE_SETTINGS, value: /run/secrets/dkv/settings.yaml}
             - {name: DKV_POD_ADDRESS, value: {{ quote $address }}}
+            - {name: DKV_POD_SERVICE, value: {{ $name }}-redis.{{ .Release.Namespace }}.svc}
             - {name: DKV_POD_PAUSE_SECONDS, value: "{{ int .Values.restartPauseSeconds }}"}
             - {name: DKV_TLS, value: /run/secrets/dkv} # for the hook and the command dkv
             - {name: TMPDIR, value: /var/tmp} # `dkv export` and `dkv import` keep large keys there
+            {{- include "dkv.extraEnv" . | nindent 12 }}
           ports:
             - {name: grpc, containerPort: 7001}
             - {name: client, containerPort: 8001}

@@ -1,5 +1,5 @@
 {{- if .Values.prometheus.enabled }}
-{{- $name := .Release.Name }}
+{{- $name := include "dkv.name" . }}
 {{- $secret := include "dkv.secret" . | quote }}
 {{- $labels := merge (include "dkv.labels" . | fromYaml) .Values.prometheus.labels }}
 {{- if .Values.auth }}
@@ -53,5 +53,23 @@ kind: PrometheusRule
 metadata:
   name: {{ $name }}
   labels: {{ toJson $labels }}
-spec: {{- $rules | replace "by (cluster)" "by (cluster, namespace)" | nindent 2 }}
+spec: {{- $rules | replace "by (cluster)" "by (cluster, namespace)" | trim | nindent 2 }}
+    {{- /* The first two metrics come from kube-state-metrics. Keys that have begun to move get half
+           of the time after which Kubernetes kills their pods. */}}
+    {{- $set := printf "{namespace=%q,statefulset=%q}" .Release.Namespace $name }}
+    {{- $grace := int .Values.terminationGracePeriodSeconds }}
+    - name: dkv-kubernetes
+      rules:
+        - alert: DkvScaleDownBlocked
+          expr: |
+            kube_statefulset_status_replicas{{ $set }}
+            > (kube_statefulset_replicas{{ $set }} > 0)
+            unless on () changes(dkv_epoch{{ printf "{%s}" $own }}[{{ div $grace 2 }}s]) > 0
+          for: {{ div $grace 12 }}s
+          labels: {severity: critical}
+          annotations:
+            summary: The surplus pods of {{ $name }} cannot hand over their keys
+            description: >-
+              Scale up again, or Kubernetes will kill them {{ $grace }} seconds after the scale-down.
+              kubectl describe statefulset {{ $name }} shows the cause.
 {{- end }}

@@ -1,18 +1,21 @@
+{{- $name := include "dkv.name" . }}
+# Without appProtocol, a service mesh would guess the protocols from the names of the ports.
+
 # Gives each pod a name that stays: NAME-0.NAME.NAMESPACE.svc.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels:
     {{- include "dkv.labels" . | nindent 4 }}
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # a node becomes ready only when it has talked to the others
-  selector: {app: {{ .Release.Name }}}
+  selector: {app: {{ $name }}}
   ports:
-    - {name: grpc, port: 7001}
-    - {name: client, port: 8001}
+    - {name: grpc, port: 7001, appProtocol: tls}
+    - {name: client, port: 8001, appProtocol: tcp}
 {{- range $number := until (.Values.clusterId | empty | ternary 3 0) }}
 ---
 # A fixed IP address for each of the first three pods. Clients begin with these pods, and Sentinel
@@ -21,15 +24,15 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $.Release.Name }}-{{ $number }}
+  name: {{ $name }}-{{ $number }}
   labels: {{- include "dkv.labels" $ | nindent 4 }}
 spec:
   publishNotReadyAddresses: true
   selector:
-    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ $number }}
+    statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $number }}
   ports:
-    - {name: grpc, port: 7001}
-    - {name: client, port: 8001}
+    - {name: grpc, port: 7001, appProtocol: tls}
+    - {name: client, port: 8001, appProtocol: tcp}
 {{- end }}
 ---
 # One address for Redis clients. It leads only to nodes that are ready, and all connections of a
@@ -37,12 +40,12 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-redis
+  name: {{ $name }}-redis
   labels: {{- include "dkv.labels" . | nindent 4 }}
 spec:
-  selector: {app: {{ .Release.Name }}}
+  selector: {app: {{ $name }}}
   sessionAffinity: ClientIP
   sessionAffinityConfig:
     clientIP: {timeoutSeconds: 86400} # the most that Kubernetes allows
   ports:
-    - {name: redis, port: 6379, targetPort: client}
+    - {name: redis, port: 6379, targetPort: client, appProtocol: tcp}

@@ -1,3 +1,4 @@
+{{- $name := include "dkv.name" . }}
 {{- $files := "/run/secrets/dkv/" }}
 {{- $settings := deepCopy .Values.settings }}
 {{- $_ := merge $settings (dict "listen" dict) }}
@@ -18,7 +19,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-settings
+  name: {{ $name }}-settings
   labels: {{- include "dkv.labels" . | nindent 4 }}
 data:
   settings.yaml: | {{- toYaml $settings | nindent 4 }}
