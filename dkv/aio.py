@@ -67,7 +67,7 @@ from dkv._client.values import Bytes, Value, storable
 from dkv._client.waiting import AsyncWaits, Options
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
 from dkv.channels import AsyncSubscription, _Channels
-from dkv.codecs import AnyCodec, Codec, Item, codec_of
+from dkv.codecs import AnyCodec, Codec, Item, _Untyped, codec_of
 from dkv.errors import Error, WrongTypeError
 from dkv.events import AsyncEvents, EventClass, _disable, _enable
 from dkv.mappings import AsyncTypedMapping
@@ -506,7 +506,7 @@ class Client(AsyncAdmin, AsyncCollections):
     ) -> AsyncTypedMapping[str]: ...
     @overload
     def mapping(
-        self, prefix: Key = ..., *, codec: Literal["json", "pickle"], ttl: Seconds | None = ...
+        self, prefix: Key = ..., *, codec: _Untyped, ttl: Seconds | None = ...
     ) -> AsyncTypedMapping[Any]: ...
     @overload
     def mapping(

@@ -52,6 +52,9 @@ class Codec(Protocol[Item]):
 
 AnyCodec = Literal["bytes", "str", "json", "pickle"] | Codec[Any] | type[Any] | UnionType
 
+# Their items may have any type. Pyright would take a module for the type of the items.
+_Untyped = Literal["json", "pickle"] | ModuleType
+
 
 class _Functions(NamedTuple):
     dumps: Callable[[Any], Bytes]

@@ -33,7 +33,7 @@ from dkv._client.requests import NO_WATCH, Proposal, Watch, argument, checked
 from dkv._client.values import Value
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
 from dkv._unpicklable import Unpicklable
-from dkv.codecs import AnyCodec, Codec
+from dkv.codecs import AnyCodec, Codec, _Untyped
 from dkv.errors import (
     ConditionError,
     Error,
@@ -374,7 +374,7 @@ class Transaction(_Writes):
     ) -> TransactionMapping[str]: ...
     @overload
     def mapping(
-        self, prefix: Key = ..., *, codec: Literal["json", "pickle"], ttl: Seconds | None = ...
+        self, prefix: Key = ..., *, codec: _Untyped, ttl: Seconds | None = ...
     ) -> TransactionMapping[Any]: ...
     @overload
     def mapping(
@@ -429,7 +429,7 @@ class AsyncTransaction(_Writes):
     ) -> AsyncTransactionMapping[str]: ...
     @overload
     def mapping(
-        self, prefix: Key = ..., *, codec: Literal["json", "pickle"], ttl: Seconds | None = ...
+        self, prefix: Key = ..., *, codec: _Untyped, ttl: Seconds | None = ...
     ) -> AsyncTransactionMapping[Any]: ...
     @overload
     def mapping(

@@ -28,7 +28,7 @@ from dkv._client.values import Bytes, Value, storable
 from dkv._client.waiting import BlockingWaits
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
 from dkv.channels import Subscription, _Channels
-from dkv.codecs import AnyCodec, Codec, Item, codec_of
+from dkv.codecs import AnyCodec, Codec, Item, _Untyped, codec_of
 from dkv.errors import (
     Error,
     InvalidArgumentError,
@@ -597,7 +597,7 @@ class Keys(Collections):
     ) -> TypedMapping[str]: ...
     @overload
     def mapping(
-        self, prefix: Key = ..., *, codec: Literal["json", "pickle"], ttl: Seconds | None = ...
+        self, prefix: Key = ..., *, codec: _Untyped, ttl: Seconds | None = ...
     ) -> TypedMapping[Any]: ...
     @overload
     def mapping(
