@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from dkv import doctor as doctor
     from dkv import events as events
     from dkv import hashes as hashes
+    from dkv import history as history
     from dkv import lists as lists
     from dkv import mappings as mappings
     from dkv import new_config as new_config
