@@ -7,7 +7,7 @@ from dkv import _net
 from dkv._client import pipelining as _pipelining
 from dkv._client import requests as _requests
 from dkv._client import server as _server
-from dkv._client.calls import Level, check_errors, key_bytes, key_text, like_a_put
+from dkv._client.calls import Level, check_errors, key_bytes, key_text, like_a_put, others_succeeded
 from dkv._client.drivers import complete
 from dkv._client.long_strings import check_length, set_command
 from dkv._client.port import levels_of
@@ -232,6 +232,7 @@ def _without_failures(results: list[Any]) -> list[Any]:
         return results
     first = next((error for error in failed if error.outcome == "unknown"), failed[0])
     first.message = f"{len(failed):,} of {len(results):,} calls failed; {first.message}"
+    first.message += others_succeeded(len(results) - len(failed))
     raise first
 
 

@@ -191,7 +191,14 @@ def bulk_results(
     first.failures = failures
     count = f"{len(failures):,} of {len(keys):,} {done}s failed; " if len(keys) > 1 else ""
     first.message = f"{count}key {key_text(key)}: {first.message}"
+    if done != GET_NAME:
+        first.message += others_succeeded(len(good))
     raise first
+
+
+def others_succeeded(count: int) -> str:
+    """Ends the error of one call among many, whose own text may say that nothing was written."""
+    return f" (but {count:,} succeeded, so retry only those that failed)" if count else ""
 
 
 def key_bytes(key: Key) -> bytes:
