@@ -161,6 +161,33 @@ def test_a_one_way_partition_loses_either_answers_or_requests(loses_answers, tot
         assert asyncio.run(pay(world)) == total
 
 
+def test_a_client_soon_avoids_a_node_from_which_it_is_cut_off():
+    with new_world() as world:
+        client = world.client()
+        client.put("key", "value")
+        world.partition({world.ring.owner("key")}, {client})
+        client.get("key")
+        time.sleep(0.5)
+        began = world.time
+        assert [client.get("key") for _ in range(10)] == [b"value"] * 10
+        assert world.time - began < 0.1
+
+
+def test_the_error_of_a_bulk_call_says_that_other_writes_have_succeeded():
+    with dkv.sim.World(6) as world:
+        client, keys = world.client(), [f"key {i}" for i in range(20)]
+        world.kill("n2")
+        world.run(5)
+        left = sum("n2" not in world.ring.replicas(key) for key in keys)
+        with pytest.raises(dkv.UnavailableError, match=f"but {left} succeeded"):
+            client.put_many(dict.fromkeys(keys, 1))
+        pipe = client.pipeline()
+        for key in keys:
+            pipe.put(key, 2)
+        with pytest.raises(dkv.UnavailableError, match=f"but {left} succeeded"):
+            pipe.execute()
+
+
 def test_a_partition_refuses_strangers():
     world, other = new_world(), new_world()
     for member in (other.client(), 7, "n9"):

@@ -400,14 +400,15 @@ static bool is_held_up(dkv_world *world, uint64_t number, unsigned way) {
     const dkv_sim_attempt *attempt = attempt_at(world, number);
     uint32_t client = dkv_sim_op_at(world, attempt->op)->client;
     if (!(dkv_world_client_cuts(world, client, attempt->node) & way)) return false;
-    if (world->now - attempt->sent_ns >= dkv_ns_of_ms(DKV_SILENCE_MS))
+    bool waits = dkv_sim_client_waits(world, number);
+    if (!waits || world->now - attempt->sent_ns >= dkv_ns_of_ms(DKV_SILENCE_MS))
         dkv_sim_note_silence(world, client, attempt->node);
     bool asks = way == DKV_SIM_REQUESTS;
     dkv_sim_event again = {.time_ns = world->now + dkv_ns_of_ms(RESEND_MS),
                            .kind = asks ? DKV_SIM_ASK : DKV_SIM_ANSWER,
                            .node = asks ? attempt->node : DKV_TRACE_NOBODY,
                            .id = number};
-    if (dkv_sim_client_waits(world, number)) dkv_sim_schedule(world, again);
+    if (waits) dkv_sim_schedule(world, again);
     return true;
 }
 
