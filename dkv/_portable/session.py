@@ -490,6 +490,12 @@ class Session:
                 if isinstance(error, errors.TimeoutError):
                     self.passed_over += bool(turns) and not request.has_outcome
                     turns.append((node, PATIENCE_GROWS * patience_s))
+                    # All may have left while this client was idle, with addresses that stay silent.
+                    is_stranded = len(failures) == len(replicas) and not reply.was_sent
+                    may_move = is_stranded and not (fallback or tries.is_open)
+                    if may_move and (yield from self._finds_later(view, end)):
+                        moved = self._try_replicas(request, tries, self.view, token, end)
+                        return (yield from moved)
                 continue
             self._suspects.pop(node, None)
             if request.kind == "get" and (fallback or _is_finding(reply)):

@@ -784,6 +784,33 @@ static void advance_write(dkv_client *client, flight *f, int64_t now_ns) {
     }
 }
 
+/* Whether the operation was sent nowhere, and only waits for connections to silent nodes. */
+static bool is_stranded(const flight *f, int64_t now_ns) {
+    for (unsigned i = 0; i < DKV_REPLICATION_MAX; i++) {
+        const attempt *a = &f->attempts[i];
+        if (a->target && (a->sent || dkv_client_target_reach(a->target, now_ns) == REACH_GOOD))
+            return false;
+    }
+    return f->n_in_flight && !f->tries.is_in_doubt && !f->has_finding && !f->refused;
+}
+
+/* The replicas may have left while this client was idle, and the address of a deleted machine
+ * doesn't refuse connections. Returns true if the operation goes on with a later map. */
+static bool leave_former_replicas(dkv_client *client, flight *f, int64_t now_ns) {
+    if (!is_stranded(f, now_ns)) return false;
+    if (client->epoch == f->epoch) {
+        if (choose(f, now_ns) < 0) dkv_client_view_look(client, now_ns);
+        return false;
+    }
+    for (attempt *a = f->attempts; a < f->attempts + DKV_REPLICATION_MAX; a++) {
+        if (a->target) dkv_client_target_forget(a->target, a);
+    }
+    f->n_in_flight = 0;
+    use_new_map(client, f);
+    try_next(client, f, now_ns);
+    return true;
+}
+
 void dkv_client_flight_due(dkv_client *client, flight *f) {
     int64_t now_ns = dkv_monotonic_ns();
     if (f->turn.phase == TURN_WAITS || f->turn.phase == TURN_RESTS) {
@@ -800,6 +827,7 @@ void dkv_client_flight_due(dkv_client *client, flight *f) {
         return;
     }
     suspect_silent(client, f, now_ns);
+    if (now_ns < f->deadline_ns && leave_former_replicas(client, f, now_ns)) return;
     if (now_ns >= f->deadline_ns && f->has_finding) {
         finish(client, f);
     } else if (now_ns >= f->deadline_ns) {
