@@ -81,7 +81,7 @@ def _record_zones(pod: Pod) -> str | None:
         if deleted := [node for node in pod.api.terminating() if node in status]:
             return f"{deleted[0]} is stopping"
         try:
-            planning.plan(client, zones).apply()
+            planning.plan(client, pod.api.zones()).apply()  # by now, all pods are listed
         except (dkv.NoSpaceError, dkv.OutOfMemoryError) as error:
             pod.log(f"cannot spread the keys over the zones, until its next start: {error}")
         else:
