@@ -188,6 +188,7 @@ test-kubernetes:
 	@$(MAKE) --no-print-directory with-quick wheel DIST=build/lab/dist
 	@tests/lab/fetch.sh
 	@PYTHONPATH=tests:tests/releases $(PY) -c 'import test_upgrade as t; t.tree_of("0.5.0")'
+	@PYTHONPATH=tests:tests/releases $(PY) -c 'import test_upgrade as t; t.tree_of("0.6.0")'
 	@tests/lab/lab.sh once $(PY) -m pytest --timeout $(TEST_SECONDS) -p no:cacheprovider -v \
 	    -o 'python_files=check_*.py' tests/lab $(PYTEST_ARGS)
 

@@ -188,6 +188,15 @@ volumes() {
 
 start() { "$@" &>"$STATE/log/$1.log" & }
 
+# Tests interrupt such a service through its file NAME.pid, and it starts again when it ends.
+keep_running() {
+    while true; do
+        "$@" &>>"$STATE/log/$1.log" &
+        echo $! >"$STATE/$1.pid"
+        wait $! || sleep 1
+    done &
+}
+
 start_docker() {
     start containerd --config containerd.toml
     retry ctr version
@@ -205,7 +214,7 @@ start_docker() {
 
 start_api() {
     start etcd --data-dir etcd --unsafe-no-fsync
-    start kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $NODE \
+    keep_running kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $NODE \
         --bind-address $NODE --service-cluster-ip-range 10.96.0.0/24 --authorization-mode RBAC \
         --tls-cert-file api.pem --tls-private-key-file api.key --token-auth-file tokens.csv \
         --service-account-{,signing-}key-file=api.key \
@@ -221,7 +230,7 @@ start_kubernetes() {
     start kubelet --kubeconfig kubeconfig --config kubelet.yaml --node-ip $NODE
     start kube-proxy --kubeconfig kubeconfig --cluster-cidr 10.244.0.0/22 --oom-score-adj 0 \
         --conntrack-max-per-core 0 --conntrack-tcp-timeout-{established,close-wait}=0
-    start coredns
+    keep_running coredns
     volumes | kubectl create -f - >/dev/null
     retry kubectl wait node/lab --for=condition=Ready --timeout=0
     retry kubectl get serviceaccount default

@@ -81,10 +81,10 @@ def test_applications_connect_and_passwords_change_without_a_restart(kube):
     with pytest.raises(redis.AuthenticationError), redis.Redis("dkv-redis") as anonymous:
         anonymous.get("greeting")
 
-    pods, old, certificate = kube.uids(), kube.secret("password"), kube.secret("client.pem")
+    pods, old, authority = kube.uids(), kube.secret("password"), kube.secret("authority.pem")
     printed = kube.manual("Users and passwords")
     new, shop = kube.secret("password"), kube.secret("password-shop")
-    assert shop in printed and kube.secret("client.pem") != certificate
+    assert shop in printed and kube.secret("authority.pem") == authority
     kube("kubectl annotate pods -l app=dkv refresh=1")  # the kubelet then updates files sooner
     eventually(lambda: logins(new) == 3, "all nodes have the new password")
     assert (logins(old), logins(shop, "shop")) == (0, 3)

@@ -19,7 +19,8 @@ for pod in $(kubectl get pods -o name); do echo "== $pod"; kubectl logs --tail=4
 CLEAN = """
 for release in $(helm list -q); do helm uninstall $release; done
 kubectl delete statefulset,deployment,pod --all --grace-period=1
-kubectl delete pvc,secret,pdb --all
+kubectl delete pvc,secret,pdb,job,role,rolebinding --all
+kubectl delete serviceaccount --field-selector metadata.name!=default
 kubectl delete configmap,service --field-selector metadata.name!=kubernetes
 """
 
