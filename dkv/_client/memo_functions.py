@@ -21,7 +21,9 @@ import contextlib
 import dataclasses
 import dis
 import functools
+import hashlib
 import inspect
+import marshal
 import os
 import secrets
 import sys
@@ -223,7 +225,8 @@ class _Survey(Describer):
         """Whether it says nothing new: the client that has the entries, or the function itself."""
         if value is _UNBOUND or value is self._client:
             return True
-        if not issubclass(type(value), FunctionType | staticmethod):
+        kind = type(value)  # `isinstance` would run the code of any proxy
+        if kind is not FunctionType and kind.__module__ != "dkv._client.memo_proxies":
             return False
         return inspect.unwrap(value, stop=lambda one: one is self._function) is self._function
 
@@ -238,8 +241,6 @@ class _Survey(Describer):
             return {"method": self.described([value.__func__, value.__self__])}
         if isinstance(value, BuiltinMethodType):
             return {"method": self.described([value.__name__, value.__self__])}
-        if isinstance(value, staticmethod):
-            return self.described(value.__func__)
         if isinstance(value, FunctionType):
             return self._local_function(value)
         return super()._other(value)
@@ -258,6 +259,18 @@ class _Survey(Describer):
             self._path.pop()
 
 
+class _Glance(_Survey):
+    """Only tells whether the values have changed, but is quick enough for each miss of a function
+    that carries a large table."""
+
+    def described(self, value: Any) -> Any:
+        """Later versions of marshal's format depend on the reference counts."""
+        if type(value) in (list, tuple, dict, set, frozenset):
+            with contextlib.suppress(ValueError):  # it contains objects of other classes
+                return {"marshal": hashlib.sha256(marshal.dumps(value, 2)).hexdigest()}
+        return super().described(value)
+
+
 class OwnerChangedError(Exception):
     """The call must begin again, with the new owner."""
 
@@ -270,7 +283,7 @@ class Term:
     owner: Owner | None
 
     expected: bytes | None
-    """The digest of the carried values, as the function has left them. None: they do not matter."""
+    """A glance at the carried values, as the function has left them. None: they do not matter."""
 
     computations: int = 0
 
@@ -324,7 +337,7 @@ class Identity:
         if not term or not term.expected:
             yield
             return
-        if not term.computations and digest(self._survey().parts) != term.expected:
+        if not term.computations and self._glance() != term.expected:
             owner = _random_owner("a value that the function carries has changed")
             self._terms[os.getpid()] = Term(term.survey, owner, None)
             raise OwnerChangedError
@@ -332,18 +345,20 @@ class Identity:
         try:
             yield
         finally:
-            term.expected = digest(self._survey().parts)
+            term.expected = self._glance()
             term.computations -= 1
 
     def _survey(self, is_exact: bool = False) -> _Survey:
         return _Survey(self._function, self._client, is_exact)
 
+    def _glance(self) -> bytes:
+        return digest(_Glance(self._function, self._client).parts)
+
     def _new_term(self) -> Term:
-        survey = self._survey()
+        expected, survey = self._glance(), self._survey()
         if names := ", ".join(f"`{name}`" for name in survey.unknown + survey.uniques):
             reason = f"it cannot compare {names}, which the function carries"
             return Term(survey, _random_owner(reason), None)
-        present = digest(survey.parts)
-        if survey.is_doubtful or present != digest(self._carried):
-            return Term(survey, Owner(digest(self._survey(is_exact=True).parts)), present)
-        return Term(survey, None, present)
+        if survey.is_doubtful or digest(survey.parts) != digest(self._carried):
+            return Term(survey, Owner(digest(self._survey(is_exact=True).parts)), expected)
+        return Term(survey, None, expected)

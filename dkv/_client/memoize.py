@@ -3,7 +3,7 @@
 A call's key is a digest of its arguments (memo_values.py) and its function (memo_functions.py).
 memo_entries.py finds or computes the result, and memo_results.py encodes it.
 
-The decorator returns a real function wherever it can, because frameworks look for one.
+The decorator returns a real function wherever it can, and otherwise a stand-in (memo_proxies.py).
 """
 
 import contextlib
@@ -11,12 +11,13 @@ import dataclasses
 import functools
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine
-from types import FunctionType, MethodType, NoneType
+from types import FunctionType, NoneType
 from typing import Any, ParamSpec, Protocol, TypeVar
 
 from dkv._client.drivers import ASYNC, BLOCKING, Driver, complete
 from dkv._client.memo_entries import Entry, OwnedEntry
 from dkv._client.memo_functions import Identity, Owner, OwnerChangedError, Term, found_by_name
+from dkv._client.memo_proxies import Function
 from dkv._client.memo_results import ResultCodec
 from dkv._client.memo_values import Describer, digest
 from dkv._timeout import Seconds, ttl_milliseconds
@@ -89,7 +90,7 @@ class Memoizer:
         is_method = memo.is_in_class() or memo.first_parameter() == "self"
         if is_def and not is_method and found_by_name(function) is not function:
             return memo.wrapper()
-        return _Callable(memo.wrapper())
+        return Function(memo.wrapper())
 
 
 @dataclasses.dataclass(eq=False, repr=False)
@@ -209,52 +210,3 @@ def _joint(first: Owner | None, second: Owner | None) -> Owner | None:
     if first and second:
         return Owner(digest([first.tag.hex(), second.tag.hex()]), first.advice or second.advice)
     return first or second
-
-
-class _Callable(staticmethod):  # type: ignore[type-arg]
-    """Stands for a wrapper that a real function cannot serve: a method, whose `forget` must get
-    the object too, or one that pickle would not find by its name.
-
-    The base class makes Pydantic and doctest accept it as a method.
-    """
-
-    def __init__(self, wrapper: Any, *instance: object) -> None:
-        super().__init__(wrapper)
-        vars(self).update(getattr(wrapper, "__dict__", {}))
-        self._instance = instance
-        if instance:
-            self.forget = wrapper._dkv_memo.bound_forget(*instance)
-
-    @property
-    def __wrapped__(self) -> Any:
-        return vars(self)["__wrapped__"]
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self.__func__, name)
-
-    def __get__(self, instance: object, owner: type | None = None) -> Any:
-        if instance is None:
-            return self.__func__
-        return MethodType(_Callable(self.__func__, instance), instance)
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, _Callable) and self.__func__ is other.__func__
-
-    def __hash__(self) -> int:
-        return hash(self.__func__)
-
-    def __repr__(self) -> str:
-        return repr(self.__func__)
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        # The function may refer to this object, so all content must travel as state.
-        content = self._dkv_memo
-        if found_by_name(self) is self:  # after `f = memoize()(f)`, only this has a name
-            content = self.__func__
-            content.__qualname__ = f"{self.__qualname__}.__func__"
-        return _Callable, (len,), (content, self._instance)
-
-    def __setstate__(self, state: tuple[Any, tuple[object, ...]]) -> None:
-        content, instance = state
-        wrapper = content.wrapper() if isinstance(content, _Memo) else content
-        _Callable.__init__(self, wrapper, *instance)

@@ -1,5 +1,6 @@
 """A memoized function never returns the result of another call."""
 
+import abc
 import asyncio
 import dataclasses
 import functools
@@ -8,14 +9,17 @@ import math
 import os
 import subprocess
 import sys
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from threading import Barrier
+from unittest import mock
 
 import pytest
 from processes import PATIENCE_S
 
 import dkv
 from dkv._client import memo_entries
+from dkv._client.memo_values import Describer
 
 pytestmark = pytest.mark.filterwarnings("ignore:memoize does not share:RuntimeWarning")
 
@@ -411,3 +415,47 @@ def test_forget_from_another_process_reaches_an_owner(cluster3, tmp_path):
         assert [service.stdout.readline() for _ in range(3)] == ["computing\n", "3\n", "3\n"]
         subprocess.run([*command, "forget"], check=True, timeout=PATIENCE_S)
         assert service.communicate("\n", timeout=PATIENCE_S)[0] == "computing\n3\n"
+
+
+def test_tools_take_a_memoized_method_for_a_method(client):
+    memoize = client.memoize(key=lambda self, item: item)
+
+    class Shop:
+        @memoize
+        def price(self, item):
+            """Its text."""
+            return len(item)
+
+        price.label = "Price"  # as for the admin of Django
+
+    class Branch(abc.ABC):
+        @abc.abstractmethod
+        @memoize
+        def stock(self, item): ...
+
+    shop = Shop()
+    assert Shop.price.label == shop.price.label == "Price"
+    assert (shop.price.__doc__, shop.price.__module__) == ("Its text.", __name__)
+    assert inspect.isabstract(type("Outlet", (Branch,), {}))
+    assert inspect.isfunction(vars(Shop)["price"])
+    assert shop.price.__func__ is Shop.price
+    assert shop.price == shop.price != Shop().price
+    assert weakref.WeakMethod(shop.price)()("tea") == 3
+    mock.create_autospec(Shop, instance=True).price("tea")
+    with mock.patch.object(Shop, "price", autospec=True) as price:
+        shop.price("tea")
+    price.assert_called_once_with(shop, "tea")
+
+
+def test_a_miss_does_not_describe_a_carried_table_again(client, monkeypatch):
+    table = {number: [str(number)] for number in range(1000)}
+
+    @client.memoize()
+    def look_up(number):
+        return table[number]
+
+    assert look_up(1) == ["1"]
+    described = mock.create_autospec(Describer.described, side_effect=Describer.described)
+    monkeypatch.setattr(Describer, "described", described)
+    assert look_up(2) == ["2"]
+    assert 0 < described.call_count < 100
