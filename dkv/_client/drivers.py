@@ -28,6 +28,10 @@ LOOK_S = 0.01
 """The event loop of Windows cannot watch a socket. So a task looks at it this often."""
 
 
+class _TimeLimit(BaseException):
+    """Carries the `TimeoutError` of a signal handler past the code that handles the network's."""
+
+
 def complete(work: Coroutine[Any, Any, Result]) -> Result:
     """The result of a coroutine that never waits."""
     try:
@@ -35,6 +39,8 @@ def complete(work: Coroutine[Any, Any, Result]) -> Result:
     except StopIteration as end:
         result: Result = end.value
         return result
+    except _TimeLimit as limit:
+        raise limit.args[0] from None
     raise RuntimeError("the coroutine has waited")
 
 
@@ -75,7 +81,10 @@ class Driver:
 
     async def sleep(self, seconds: float) -> None:
         """Waits."""
-        time.sleep(seconds)
+        try:
+            time.sleep(seconds)
+        except TimeoutError as error:
+            raise _TimeLimit(error) from None
 
     def signal(self) -> Any:
         """An event for `wait`, with the methods `set` and `clear`."""
@@ -90,9 +99,12 @@ class Driver:
         deadline = time.monotonic() + seconds
         with _sockets.selector() as sockets:
             sockets.register(descriptor, selectors.EVENT_WRITE if writes else selectors.EVENT_READ)
-            while not sockets.select(min(deadline - time.monotonic(), CTRL_C_S)):
-                if time.monotonic() >= deadline:
-                    return False
+            try:
+                while not sockets.select(min(deadline - time.monotonic(), CTRL_C_S)):
+                    if time.monotonic() >= deadline:
+                        return False
+            except TimeoutError as error:
+                raise _TimeLimit(error) from None
         return True
 
     def repeat(self, step: Step, first_s: float) -> Callable[[], object]:

@@ -15,7 +15,7 @@ from processes import wait_until
 
 import dkv
 from dkv import _net
-from dkv._client import port
+from dkv._client import port, sockets
 from dkv._client.drivers import complete
 from dkv._portable import net as portable
 
@@ -343,6 +343,23 @@ def test_a_subscription_reconnects_if_ctrl_c_has_dropped_some_bytes(client, monk
         with pytest.warns(RuntimeWarning, match="may have missed"), pytest.raises(dkv.TimeoutError):
             next(subscription)
         assert subscription.gaps == 1
+
+
+def test_a_time_limit_is_not_taken_for_a_silent_node(client, monkeypatch):
+    limit = TimeoutError("the task has taken too long")
+
+    def alarm(*_):  # a signal handler raises inside the wait
+        raise limit
+
+    with client.subscribe("quiet", timeout=PATIENCE_S) as subscription:
+        with monkeypatch.context() as patch, sockets.selector() as selector:
+            patch.setattr(type(selector), "select", alarm)
+            with pytest.raises(TimeoutError) as caught:
+                next(subscription)
+        assert caught.value is limit
+        client.publish("quiet", "hello")
+        assert next(subscription).value == b"hello"
+        assert subscription.gaps == 0
 
 
 def test_a_with_statement_frees_its_lock_if_exit_never_begins(client, monkeypatch):
