@@ -122,7 +122,9 @@ def _without_key(lines: list[str], shape: Shape, header: bool | None) -> str:
     has_names = header is None and any(not is_amount(first[at]) for at in shape.numeric)
     if is_spaced and has_names and "key" in map(_tables._folded, first):
         return "spaces"
-    if shape.width > 1 and (not is_spaced or len(shape.numeric) > 1):
+    # Keys may contain spaces and numbers, but hardly begin with a time, as the rows of a trace do.
+    is_trace = shape.width > 2 and len(shape.numeric) > 1 and 0 in shape.numeric
+    if shape.width > 1 and (is_trace or not is_spaced):
         raise lacks_key(first)
     if _most(lambda line: "\ufffd" in line, lines):
         raise InvalidArgumentError(

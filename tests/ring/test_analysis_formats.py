@@ -123,6 +123,14 @@ def test_one_odd_key_does_not_change_the_format_of_a_list(analyze, odd):
         assert keys_of(analyze(b"\n".join(keys) + b"\n")) == set(keys)
 
 
+@pytest.mark.parametrize("form", ["tile {} 7", "{} 7", "log 2030-01-{} 10:00"])
+def test_keys_may_contain_spaces_and_numbers(analyze, form):
+    keys = {form.format(number).encode() for number in range(5)}
+    report = analyze(b"\n".join(keys))
+    assert keys_of(report) == keys
+    assert "--key 1" in str(report)
+
+
 def test_a_list_may_contain_the_name_of_a_column(analyze):
     keys = [b"a", b"b", b"key", b"c,key", b"d"]
     assert keys_of(analyze(b"\n".join(keys))) == set(keys)
