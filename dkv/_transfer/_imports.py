@@ -7,14 +7,12 @@ import io
 import itertools
 import re
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any, BinaryIO, cast
 
 from dkv._transfer import _exports, _json_lines, _tables
 from dkv._transfer._exports import DamagedError, Record
 from dkv._transfer._rows import LINE_MAX, Reading
-
-TableReader = Callable[[list[str], Iterable[str], Reading], Iterator[Any]]
 
 HEAD_LINES = 100
 HEAD_CHARACTERS = 1 << 20
@@ -166,7 +164,7 @@ def _checked(blocks: Iterator[list[str]], encoding: str) -> Iterator[list[str]]:
         count += len(lines)
 
 
-def _read_text(lines: Iterator[str], reading: Reading, table: TableReader) -> Iterator[Record]:
+def _read_text(lines: Iterator[str], reading: Reading) -> Iterator[Record]:
     head: list[str] = []
     size = 0
     for line in itertools.islice(lines, HEAD_LINES):
@@ -184,14 +182,14 @@ def _read_text(lines: Iterator[str], reading: Reading, table: TableReader) -> It
         )
     if first.lstrip().startswith("{") and not _HASH_TAG.match(first):
         return _json_lines.read(itertools.chain(head, lines), reading)
-    return table(head, lines, reading)
+    return _tables.read(head, lines, reading)
 
 
-def read(file: BinaryIO, reading: Reading, table: TableReader = _tables.read) -> Iterator[Record]:
+def read(file: BinaryIO, reading: Reading) -> Iterator[Record]:
     """The records of an export, of JSON lines or of a table, which gzip may have compressed.
 
     Raises `DamagedError` where the file is damaged, ends too early or cannot be understood, after
-    the records before. For a table, it yields whatever `table` does.
+    the records before.
     """
     try:
         with unpacked(file) as (start, content):
@@ -202,7 +200,7 @@ def read(file: BinaryIO, reading: Reading, table: TableReader = _tables.read) ->
                 encoding = _encoding_of(start, reading.encoding)
                 if _AOF.match(start.decode(encoding, "dkv.mark")):  # its values need not be text
                     raise DamagedError(f"this file belongs to an AOF of Redis: {_START_REDIS}")
-                yield from _read_text(_lines(content, encoding), reading, table)
+                yield from _read_text(_lines(content, encoding), reading)
             elif reading.is_standard:
                 yield from _exports.read_compact(content, reading.ending)
             else:
