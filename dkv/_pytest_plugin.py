@@ -227,6 +227,8 @@ def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, Any, 
 
 
 def _set_up_cluster(fixturedef: Any, request: Any) -> Generator[None, Any, None]:
+    for leader in _leader:
+        leader.warn_of_older_workers()
     before = present()
     if request.scope == "function":
         # `monkeypatch` may be undone after this fixture, and must not bring its values back.

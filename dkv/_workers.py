@@ -16,7 +16,9 @@ of weight.
 import contextlib
 import json
 import os
+import sys
 import threading
+import warnings
 import weakref
 from pathlib import Path
 from typing import NamedTuple
@@ -65,6 +67,13 @@ def _described(cluster: _redirect.AnyCluster) -> _redirect.Description:
     return _redirect.Description(cluster.addresses, tls, bool(cluster.users))
 
 
+def _multiprocessing_children() -> set[int]:
+    """The pids of its workers, which include joblib's and Dask's, and of its fork server."""
+    children = getattr(sys.modules.get("multiprocessing"), "active_children", list)()
+    server = getattr(sys.modules.get("multiprocessing.forkserver"), "_forkserver", None)
+    return {child.pid for child in children} | {getattr(server, "_forkserver_pid", 0) or 0} - {0}
+
+
 class _Line(NamedTuple):
     """Tells workers which cluster to use."""
 
@@ -83,10 +92,20 @@ class Leader:
     def __init__(self, directory: str) -> None:
         self._path = Path(directory, f"dkv-test-{os.urandom(12).hex()}")
         self._before, self._former_worker = present((_FILE, _PERIOD)), worker
-        self._latest = _Line()
+        self._latest, self._older = _Line(), _multiprocessing_children()
         self._lines: weakref.WeakKeyDictionary[_redirect.Stage, _Line] = weakref.WeakKeyDictionary()
         apply({_FILE: str(self._path), _PERIOD: None})
         _become(self, None)
+
+    def warn_of_older_workers(self) -> None:
+        """Those from before `pytest.main()` do not know the file."""
+        if self._older and (pids := self._older & _multiprocessing_children()):
+            warnings.warn(
+                f"the processes {sorted(pids)} are older than this run of pytest, so their workers "
+                "may use the real dkv cluster: run pytest in a new process",
+                RuntimeWarning,
+                stacklevel=2,
+            )
 
     def resume(self) -> None:
         """For plugins that run each test in the child of a fork."""

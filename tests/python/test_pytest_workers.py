@@ -191,7 +191,7 @@ def run_suite(tmp_path):
     """Runs pytest with a real cluster, which must keep its session. Returns the output."""
     (tmp_path / "app.py").write_text(APP)
 
-    def run(suite, *words, **variables):
+    def run(suite, *words, start=("-m", "pytest"), **variables):
         (tmp_path / "test_app.py").write_text(suite)
         variables |= {
             "DKV_CONNECT": real.address("n1"),
@@ -199,7 +199,7 @@ def run_suite(tmp_path):
             "PYTHONPATH": os.pathsep.join([str(support.ROOT / "tests"), *sys.path]),
         }
         done = subprocess.run(
-            [sys.executable, "-m", "pytest", "-q", "-p", "dkv._pytest_plugin", *words],
+            [sys.executable, *start, "-q", "-p", "dkv._pytest_plugin", *words],
             cwd=tmp_path,
             env=os.environ | variables,
             capture_output=True,
@@ -242,3 +242,10 @@ def test_a_child_that_runs_a_test_is_no_worker(run_suite, tmp_path):
     """Some plugins fork for each test. Only the leader can set up the fixture early."""
     (tmp_path / "conftest.py").write_text(FORKING)
     run_suite(EARLY)
+
+
+@pytest.mark.slow
+def test_the_fixture_warns_of_a_worker_that_is_older_than_pytest(run_suite):
+    main = "import pools, pytest\nwith pools.pool('spawn') as run: run(int), pytest.main()"
+    output = run_suite("def test(dkv_cluster): pass", start=("-c", main))
+    assert "older than this run of pytest" in output and "1 passed" in output
