@@ -54,7 +54,9 @@ class _Method(_Proxy):
         vars(self)["forget"] = wrapper._dkv_memo.bound_forget(instance)
 
     def __reduce__(self) -> Any:
-        return self._real.__reduce__()
+        if getattr(self.__self__, self.__name__, None) == self._real:
+            return self._real.__reduce__()
+        return _Method, (self.__func__, self.__self__)  # it is private, or has been overridden
 
 
 class Function(_Proxy):

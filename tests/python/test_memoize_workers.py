@@ -47,6 +47,10 @@ class Shop:
     def method(self, _):
         return os.getpid()
 
+    @client.memoize()
+    def __private(self, _):
+        return os.getpid()
+
     def unwrapped(self, _):
         return os.getpid()
 
@@ -70,7 +74,7 @@ if __name__ == "__main__":
     functions += [client.memoize(codec="pickle")(plain), client.memoize()(Shop("Ulm").unwrapped)]
     functions += [client.memoize(name="partial")(functools.partial(plain, 1))]
     if sys.argv[1] == "cloudpickle":
-        functions.append(closure(1))
+        functions += [closure(1), Shop("Ulm")._Shop__private]
     dumps = __import__(sys.argv[1]).dumps
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
         for function in functions:
