@@ -69,9 +69,10 @@ def _described(cluster: _redirect.AnyCluster) -> _redirect.Description:
 
 def _multiprocessing_children() -> set[int]:
     """The pids of its workers, which include joblib's and Dask's, and of its fork server."""
-    children = getattr(sys.modules.get("multiprocessing"), "active_children", list)()
+    module = sys.modules.get("multiprocessing")
+    pids = {child.pid for child in module.active_children()} if module else set()
     server = getattr(sys.modules.get("multiprocessing.forkserver"), "_forkserver", None)
-    return {child.pid for child in children} | {getattr(server, "_forkserver_pid", 0) or 0} - {0}
+    return pids | {pid} if (pid := getattr(server, "_forkserver_pid", None)) else pids
 
 
 class _Line(NamedTuple):
