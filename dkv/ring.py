@@ -117,6 +117,7 @@ class WhatIf(display.Tabular):
       n5   0.0 % -> 50.0 %
       n6   0.0 % -> 50.0 %
     Afterwards the fullest node, n1, holds 50.0 % of all keys: 1.00 times an even share.
+    Placement: 2 teams.
     """
 
     ring: "Ring"
@@ -145,7 +146,10 @@ class WhatIf(display.Tabular):
         if len(nodes) > 20:
             lines.append(f"  and {len(nodes) - 20} nodes whose shares change less")
         table = "\n".join(lines).replace("%", " %")
-        return "\n".join([table, *_balance.sentences(self.ring, "Afterwards the")])
+        return "\n".join([table, *self._notes()])
+
+    def _notes(self) -> tuple[str, ...]:
+        return *_balance.sentences(self.ring, "Afterwards the"), *self.ring._placement()
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.per_node)
@@ -182,6 +186,8 @@ class Outage:
     without_copy: float
     """The fraction that loses every copy."""
 
+    _notes: tuple[str, ...] = field(default=(), compare=False)
+
     def __repr__(self) -> str:
         shares = {
             "a copy": self.affected,
@@ -189,7 +195,8 @@ class Outage:
             "every copy": self.without_copy,
         }
         lines = (f"  {_rare(share):>8} of all keys lose {what}" for what, share in shares.items())
-        return "\n".join([f"Outage of {display.listed(self.nodes) or 'no node'}", *lines])
+        title = f"Outage of {display.listed(self.nodes) or 'no node'}"
+        return "\n".join([title, *lines, *self._notes])
 
 
 def _rare(share: float) -> str:
@@ -479,6 +486,8 @@ class Ring:
             90.6 % of all keys lose a copy
             31.6 % of all keys lose their majority
              0.0 % of all keys lose every copy
+        Placement: 256 tokens per node, without teams.
+        `dkv deploy` forms teams, where these figures differ: try teams=True (--teams).
         """
         down = self._chosen(nodes, zones, "zones")
         ends = sorted({token for node in self.nodes for token in self.tokens(node)})
@@ -490,7 +499,14 @@ class Ring:
             return sum(n for lost, n in losing.items() if lost >= copies) / CIRCLE
 
         half = (self.replication + 1) // 2
-        return Outage(tuple(sorted(down)), at_least(1), at_least(half), at_least(self.replication))
+        shares = at_least(1), at_least(half), at_least(self.replication)
+        return Outage(tuple(sorted(down)), *shares, self._placement())
+
+    def _placement(self) -> tuple[str, ...]:
+        from dkv._analysis import assumed
+
+        notes = tuple(assumed.placement(self))
+        return notes if len(self.nodes) > self.replication else notes[:1]  # all hold every key
 
     # ---- change ----
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from dkv._analysis.columns import option
 from dkv._placement import without_tokens
 from dkv._views import teams
 from dkv.ring import _TOKENS, Member, Ring
@@ -32,4 +31,4 @@ def placement(ring: Ring, difference: str = "these figures differ") -> Iterator[
     tokens = f"{least:,} to " * (least < most) + f"{most:,} token" + "s" * (most > 1)
     yield f"Placement: {tokens} per node, without teams."
     if lacks_teams(ring):
-        yield f"`dkv deploy` forms teams, where {difference}: try {option('teams', True)}."
+        yield f"`dkv deploy` forms teams, where {difference}: try teams=True (--teams)."

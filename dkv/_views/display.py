@@ -367,8 +367,6 @@ def certificate_table(certificate: "Certificate") -> Table:
 
 def change_table(change: "WhatIf") -> Table:
     """The table for `Ring.what_if`: the share of each node. The largest changes come first."""
-    from dkv._views.balance import sentences
-
     shares = [
         (after - before, node, before, after) for node, (before, after) in change.per_node.items()
     ]
@@ -388,7 +386,7 @@ def change_table(change: "WhatIf") -> Table:
             Column("after", "after", percent),
             Column("change", "change", lambda share: f"{100 * share:+.1f} %".replace("-", "−")),
         ),
-        notes=tuple(sentences(change.ring, "Afterwards the")),
+        notes=change._notes(),
     )
 
 

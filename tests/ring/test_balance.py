@@ -101,3 +101,11 @@ def test_numpy_takes_a_ring_for_one_object(sizes):
 
 def test_the_verdict_mentions_weights_if_another_node_holds_more():
     assert "fullest node for its weight, " in str(Ring(5).what_if(weights={"n1": 4}))
+
+
+def test_previews_and_outages_name_their_placement():
+    for report in dkv.Ring(6).outage("n1"), dkv.Ring(6).what_if(add=1):
+        assert "tokens per node, without teams.\n`dkv deploy` forms teams" in repr(report)
+    assert repr(dkv.Ring(3).outage("n1")).endswith("without teams.")
+    assert repr(dkv.Ring(6, teams=True).outage("n1")).endswith("Placement: 2 teams.")
+    assert "Placement: 3 teams." in dkv.Ring(6, teams=True).what_if(add=3)._repr_html_()
