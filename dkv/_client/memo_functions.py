@@ -162,6 +162,24 @@ def _options(function: Any) -> list[Any]:
     return found
 
 
+def _attributes_of(function: Any) -> dict[str, Any]:
+    """Those that the program has given to a function or a partial."""
+    ours = ("forget", "_dkv_memo") if hasattr(function, "_dkv_memo") else ()
+    own = vars(function).items()
+    return {name: one for name, one in own if name not in ours and not name.startswith("__")}
+
+
+@functools.lru_cache(maxsize=1024)
+def _may_capture(kind: type) -> bool:
+    """Whether a function has defined this class with members that could differ in each call."""
+    fields = {*getattr(kind, "__annotations__", ()), *getattr(kind, "__members__", ())}
+    names = {
+        name for base in kind.__mro__ if "<locals>" in base.__qualname__ for name in vars(base)
+    }
+    own = {name for name in names - fields if not name.startswith("_")}
+    return bool(own or names & {"__call__", "__getattr__", "__getitem__", "__missing__"})
+
+
 class _Survey(Describer):
     """Describes what a function carries at one moment."""
 
@@ -185,6 +203,9 @@ class _Survey(Describer):
     def described(self, value: Any) -> Any:
         """Includes attributes that `==` ignores, such as the user of a repository. They come first,
         so that a mapping with a connection is refused before it is read."""
+        kind: type = type(value)
+        if _may_capture(kind):
+            self.uniques.append(kind.__qualname__)
         is_data = isinstance(value, Collection) or dataclasses.is_dataclass(value)
         if is_data and not isinstance(value, type | Enum) and (extra := extra_attributes(value)):
             return {"attributes": self.described(extra), "value": super().described(value)}
@@ -216,15 +237,16 @@ class _Survey(Describer):
             self._cells.append((cell, value := _content(cell)))
             if name in _assigned_by(code):
                 self._counters.add(id(cell))
-            if name != "__class__" and not self._is_implied(value):
-                for description in self._variable(name, value, self.described):
-                    found[name] = description
+            if name == "__class__" or value is _UNBOUND or value is self._client:
+                continue
+            if self._is_own(value) and not (value := _attributes_of(value)):
+                continue
+            for description in self._variable(name, value, self.described):
+                found[name] = description
         return found
 
-    def _is_implied(self, value: Any) -> bool:
-        """Whether it says nothing new: the client that has the entries, or the function itself."""
-        if value is _UNBOUND or value is self._client:
-            return True
+    def _is_own(self, value: Any) -> bool:
+        """Whether it is the function itself, of which only the attributes say anything new."""
         kind = type(value)  # `isinstance` would run the code of any proxy
         if kind is not FunctionType and kind.__module__ != "dkv._client.memo_proxies":
             return False
@@ -236,7 +258,8 @@ class _Survey(Describer):
         if callable(value) and found_by_name(value) is value and not _is_interactive(value):
             return {"global": _name_of(value)}
         if isinstance(value, functools.partial):
-            return {"partial": self.described([value.func, value.args, value.keywords])}
+            parts = [value.func, value.args, value.keywords, _attributes_of(value)]
+            return {"partial": self.described(parts)}
         if isinstance(value, MethodType):
             return {"method": self.described([value.__func__, value.__self__])}
         if isinstance(value, BuiltinMethodType):
@@ -246,15 +269,16 @@ class _Survey(Describer):
         return super()._other(value)
 
     def _local_function(self, function: FunctionType) -> Any:
-        if function.__globals__.get("__name__") == "dkv._client.memoize":
-            return self.described(vars(function)["__wrapped__"])
         if function in self._path:
             return {"again": self._path.index(function)}
         self._path.append(function)
         try:
+            attributes = self.described(_attributes_of(function))
+            if function.__globals__.get("__name__") == "dkv._client.memoize":
+                return {"memoized": [self.described(vars(function)["__wrapped__"]), attributes]}
             defaults = self.described([function.__defaults__, function.__kwdefaults__])
             code = [_name_of(function), _code(function.__code__)]
-            return {"function": [*code, defaults, self._closure(function)]}
+            return {"function": [*code, defaults, attributes, self._closure(function)]}
         finally:
             self._path.pop()
 

@@ -23,6 +23,7 @@ from collections import OrderedDict
 from collections.abc import Mapping, Sequence, Set
 from enum import Enum
 from pathlib import PurePath
+from types import MemberDescriptorType
 from typing import Any
 from uuid import UUID
 
@@ -146,12 +147,21 @@ def _is_compared_by_fields(value: Any) -> bool:
     return is_generated or not extra_attributes(value)
 
 
+@functools.lru_cache(maxsize=1024)
+def _slots_of(kind: type) -> list[str]:
+    """Includes those of built-in classes, such as the factory of a `defaultdict`."""
+    members = (member for base in kind.__mro__ for member in vars(base).items())
+    return [name for name, one in members if isinstance(one, MemberDescriptorType)]
+
+
 def extra_attributes(value: Any) -> dict[str, Any]:
     """The attributes that its description leaves out, except for memoized methods."""
+    kind: type = type(value)
     fields = getattr(value, "__dataclass_fields__", ())
+    slots = {name: getattr(value, name) for name in _slots_of(kind) if hasattr(value, name)}
     return {
         name: one
-        for name, one in getattr(value, "__dict__", {}).items()
+        for name, one in {**getattr(value, "__dict__", {}), **slots}.items()
         if name not in fields and not (callable(one) and hasattr(one, "_dkv_memo"))
     }
 

@@ -2,10 +2,12 @@
 
 import abc
 import asyncio
+import collections
 import dataclasses
 import functools
 import inspect
 import math
+import operator
 import os
 import subprocess
 import sys
@@ -146,7 +148,53 @@ def callable_object(memoize, user):
     return memoize(orders)
 
 
+def own_attribute(memoize, user):
+    @memoize
+    def orders():
+        return orders.user.number
+
+    orders.user = user
+    return orders
+
+
+def with_attribute(user):
+    def get():
+        return get.user.number
+
+    get.user = user
+    return get
+
+
+def with_factory(user):
+    return functools.partial(operator.getitem, collections.defaultdict(lambda: user.number), 0)
+
+
+class Slotted(dict):
+    __slots__ = ("number",)
+
+
+def with_slot(user):
+    slotted = Slotted()
+    slotted.number = user.number
+    return lambda: slotted.number
+
+
+def with_local_class(user):
+    @dataclasses.dataclass
+    class Local:
+        def orders(self):
+            return user.number
+
+    local = Local()
+    return lambda: local.orders()
+
+
 CARRIERS = {
+    "own attribute": own_attribute,
+    "attribute of a captured function": captured(with_attribute),
+    "factory of a defaultdict": captured(with_factory),
+    "slot": captured(with_slot),
+    "method of a local class": captured(with_local_class),
     "closure": inner_function,
     "late variable": late_variable,
     "list filled later": list_filled_later,
