@@ -24,9 +24,9 @@ def test_messages_come_once_and_in_order(client3):
     assert list(messages) == [] and messages.gaps == 0
 
 
-def test_redis_clients_share_the_channels(client3):
-    host, port = client3.ring.members[0].plain.rsplit(":", 1)
-    with redis.Redis(host, int(port)) as other, client3.subscribe("shared", timeout=60) as ours:
+def test_redis_clients_share_the_channels(cluster3, client3):
+    url = f"redis://{cluster3.plain_address('n1')}"
+    with redis.from_url(url) as other, client3.subscribe("shared", timeout=60) as ours:
         assert other.publish("shared", "hello") == 1
         assert next(ours) == Message("shared", b"hello")
 
@@ -89,7 +89,7 @@ def test_a_publisher_leaves_a_dead_node(dkv_cluster, dkv_client):
     dkv_cluster.kill(dkv_client._channels._idle[0].node)
     assert dkv_client.publish("news", "second") == 0
     for node in dkv_cluster.nodes:
-        if dkv_cluster.pid(node):
+        if dkv_cluster.alive(node):
             dkv_cluster.kill(node)
     with pytest.raises(dkv.UnavailableError) as caught:
         dkv_client.publish("news", "third", timeout=0.2)

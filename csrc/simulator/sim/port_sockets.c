@@ -9,8 +9,7 @@
 #include "sim/port_state.h"
 #include "sim/reach.h"
 
-#define RESEND_MS 200    /* TCP's least timeout for a retransmission */
-#define FOUNDING_MS 1000 /* the nodes of a new world need far less to find each other */
+#define RESEND_MS 200 /* TCP's least timeout for a retransmission */
 
 static dkv_sim_socket *find(const dkv_world *world, uint64_t number) {
     return dkv_map_get(&world->sockets, number);
@@ -117,15 +116,6 @@ static dkv_sim_port *listener_of(dkv_sim_node *sn) {
     return sn->port;
 }
 
-/* A real cluster gets its first client when its nodes have agreed on their feature level. Before,
- * a session would refuse long commands. */
-static bool is_too_early(const dkv_sim_node *sn) {
-    if (!sn->node || sn->world->now >= dkv_ns_of_ms(FOUNDING_MS)) return false;
-    dkv_node_status status;
-    dkv_node_status_get(sn->node, &status);
-    return status.features.founds;
-}
-
 static void accept_socket(dkv_sim_socket *socket) {
     socket->port = listener_of(dkv_sim_node_of(socket));
     if (!socket->port) return;
@@ -140,10 +130,6 @@ void dkv_sim_socket_reach_node(dkv_world *world, uint64_t number) {
     if (!socket) return;
     if (!dkv_sim_node_of(socket)->machine_on || is_cut(socket, DKV_SIM_REQUESTS)) {
         deliver_in(socket, &socket->to_node, dkv_ns_of_ms(RESEND_MS));
-        return;
-    }
-    if (is_too_early(dkv_sim_node_of(socket))) {
-        deliver_in(socket, &socket->to_node, dkv_ns_of_ms(1));
         return;
     }
     socket->to_node.is_due = false;
