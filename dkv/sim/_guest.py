@@ -267,6 +267,9 @@ class Guest(client.Client):
         flights = (self.session.shares(node, 0, False, bounds, timeout_ms) for node in nodes)
         return self.session.run_all(flights, len(nodes))
 
+    def top(self, nodes: tuple[str, ...], timeout_ms: int, /) -> Any:
+        raise errors.PreconditionError("the nodes of a simulated world do not count their load")
+
     def epoch(self) -> int:
         self.session.check_open()
         return self.world._native.epoch()
