@@ -191,7 +191,7 @@ class LivePages(Pages):
     """Pages of the present keys, which a replica may lack while it is full or catching up.
 
     The last argument of `fetch` makes such a replica refuse. If no replica is current, a page is
-    made from those of all that answer, as in redis/requests/page_union.h.
+    made from those of all that answer, as in redis/commands/page_union.h.
     """
 
     def __init__(

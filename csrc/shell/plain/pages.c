@@ -22,7 +22,7 @@
 #include "base/err.h"
 #include "dkv.pb-c.h"
 #include "plain/plain.h"
-#include "redis/requests/page_union.h"
+#include "redis/commands/page_union.h"
 #include "wire/wire.h"
 
 #define DOUBT_MS 60000u

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "redis/requests/page_union.h"
+#include "redis/commands/page_union.h"
 #include "sim/port_state.h"
 
 /* See dkv_redis_pages.owners. */
@@ -56,8 +56,9 @@ static int unite(listing *l, unsigned n_replicas) {
 }
 
 static bool reaches(const dkv_world *world, uint16_t from, uint16_t to) {
-    return dkv_world_node(world, to) && !world->nodes[to].paused &&
-           !dkv_world_is_cut(world, from, to) && !dkv_world_is_cut(world, to, from);
+    const dkv_sim_node *sn = &world->nodes[to];
+    return sn->node && !sn->own_disk && !sn->paused && !dkv_world_is_cut(world, from, to) &&
+           !dkv_world_is_cut(world, to, from);
 }
 
 static void ask(dkv_sim_socket *socket, listing *l, uint16_t node) {

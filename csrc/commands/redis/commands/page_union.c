@@ -1,4 +1,4 @@
-#include "redis/requests/page_union.h"
+#include "redis/commands/page_union.h"
 
 #include <stdlib.h>
 
