@@ -179,7 +179,7 @@ class _Connection(redis.Connection):
     def __init__(self, dkv_route: Route, **options: Any) -> None:
         self._route = dkv_route
         parser = vars(redis.connection)["_RESP2Parser"]  # hiredis needs a real descriptor
-        super().__init__(**options | {"parser_class": parser})
+        super().__init__(**options | {"parser_class": parser})  # type: ignore[no-untyped-call]
 
     def _connect(self) -> Any:
         """Without a node, it tries all of them, as for a host name with several addresses."""
@@ -217,7 +217,7 @@ class _Connection(redis.Connection):
             raise
 
     def send_packed_command(self, *arguments: Any, **options: Any) -> None:
-        super().send_packed_command(*arguments, **options)
+        super().send_packed_command(*arguments, **options)  # type: ignore[no-untyped-call]
         if _running.tries:
             _running.tries.go_on()
 
@@ -238,4 +238,4 @@ def connect(world: "World", node: str | None, options: dict[str, Any]) -> redis.
         if not single:
             return client
         client.auto_close_connection_pool = False
-        return client.client()
+        return client.client()  # type: ignore[no-untyped-call, no-any-return]
