@@ -206,6 +206,13 @@ def test_sidekiq_keeps_a_job_whose_reply_is_lost(tmp_path, n_nodes):
             assert process.wait(PATIENCE_S) == 0, (tmp_path / "log").read_text()
 
 
+@pytest.mark.long
+def test_sidekiq_wakes_idle_threads_and_keeps_the_wrappers_of_gems(tmp_path, cluster3):
+    (tmp_path / "initializer.rb").write_text(files(cluster3, "sidekiq").stdout)
+    with running(["ruby", "sidekiq_idle.rb"], tmp_path) as process:
+        assert process.wait(PATIENCE_S) == 0, (tmp_path / "log").read_text()
+
+
 def test_the_settings_name_all_nodes_with_the_master_last(cluster3, monkeypatch):
     monkeypatch.setattr("kombu.transport.redis.SentinelTransport.Channel", None)  # restores it
     settings = {}
