@@ -262,6 +262,9 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->host = host;
         plain->redis = (dkv_redis){
             .port = &dkv_plain_port, .interpreter = &interpreter, .rand = {dkv_host_random()}};
+        /* KILL, UNBLOCK and REDIRECT must not find a client by an id from another node or from an
+         * earlier run. The ids stay below 2^53, which JavaScript needs. */
+        plain->redis.last_id = dkv_host_random() >> 16;
         plain->redis.stats = &host->stats;
         plain->redis.has_heavy = true;
         plain->redis.prefers_batches = options->plain_batches;
@@ -299,8 +302,6 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
 }
 
 int dkv_plain_start(dkv_plain *plain) {
-    /* Each node has other client ids, so a REDIRECT to a client of another one fails. */
-    plain->redis.last_id += dkv_node_placement(plain->host->node)->self * UINT64_C(10000000000);
     plain->host->plain_runs = dkv_thread_start(&plain->host->plain_thread, run, plain);
     return plain->host->plain_runs ? DKV_OK : DKV_ERR_NO_MEMORY;
 }

@@ -274,6 +274,7 @@ bool dkv_redis_pass_refusal(session *s) {
 
 void dkv_redis_forget_reply(session *s) {
     s->subscriber.has_answers = false;
+    s->subscriber.part = s->subscriber.n_splits = 0;
     dkv_buf_free(&s->subscriber.answers);
     dkv_buf_free(&s->subscriber.refusal);
 }

@@ -57,8 +57,10 @@ typedef struct dkv_redis_subscriber {
     struct dkv_inbox_long *longs;
     bool is_asking;   /* whether the node listens, or what all nodes answer */
     dkv_buf refusal;  /* the node's error; empty: none */
-    bool has_answers; /* to a question of PUBSUB ... */
+    bool has_answers; /* to a question of PUBSUB or CLIENT LIST ... */
     dkv_buf answers;  /* ... which these are */
+    uint16_t part;    /* of CLIENT LIST: the next one to ask for ... */
+    uint8_t n_splits; /* ... and how often it has begun again with smaller ones */
 } dkv_redis_subscriber;
 
 /* See dkv_effects.deliver and dkv_effects.miss. A step of the node may call them. */

@@ -1,14 +1,25 @@
 /* CLIENT INFO, LIST, KILL and UNBLOCK. They concern the sessions of this node and dkv's own clients
- * (stats/stats.h). A user who is no operator sees, closes and unblocks only its own connections. */
+ * (stats/stats.h). A user who is no operator sees, closes and unblocks only its own connections.
+ *
+ * With dkv_redis.is_standalone, LIST asks all members (pubsub.c). Answers have a limit, so a long
+ * list comes in parts, by the remainders of the ids. The question has these names:
+ *
+ *   the asker's id (8 bytes), the part (2), the number of parts (2), whether it sees all users (1)
+ *   the user that it sees otherwise
+ *   the arguments after LIST */
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "redis/answers/internal.h"
 #include "redis/blocking/internal.h"
 #include "redis/commands/internal.h"
 
 #define IDS_MAX 1024u /* after LIST ID */
+#define ASKER_BYTES 13u
+#define NAMES_MAX (3 + IDS_MAX) /* in a question */
+#define SPLITS_MAX 3u           /* each makes eight times as many parts */
 
 typedef dkv_redis_session session;
 
@@ -18,36 +29,50 @@ typedef struct client {
     session *session;         /* NULL: one of dkv's own clients */
 } client;
 
-/* Which clients a command means. All zero: all of them. */
+/* Which clients a command means. Zero in the last group of fields: all that the asker sees. */
 typedef struct filter {
+    uint64_t asker; /* its id */
+    bool sees_all;
+    dkv_slice seen_user; /* unless it sees all */
+
     dkv_args ids;
     const dkv_slice *address, *user, *type;
     int64_t least_age_s;
     bool skips_self;
+    uint16_t part, n_parts;
 } filter;
 
 /* ---- finding ---- */
 
-static client own_clients(const session *s) {
-    dkv_stats_client *oldest = s->redis->stats ? s->redis->stats->clients : NULL;
+static filter filter_for(session *s) {
+    dkv_viewer viewer = dkv_redis_viewer_of(s);
+    const char *user = dkv_stats_user_of(s->caller);
+    if (!dkv_viewer_sees_user(viewer, user)) return (filter){.asker = s->number};
+    return (filter){
+        .asker = s->number, .sees_all = viewer.is_operator, .seen_user = dkv_slice_of(user)};
+}
+
+static client own_clients(const dkv_redis *redis) {
+    dkv_stats_client *oldest = redis->stats ? redis->stats->clients : NULL;
     while (oldest && oldest->next) oldest = oldest->next;
     return (client){oldest, NULL};
 }
 
 /* The sessions come first. In each kind, the oldest one does. */
-static client first_client(session *s) {
-    while (s->next) s = s->next;
-    return (client){&s->client, s};
+static client first_client(const dkv_redis *redis) {
+    session *s = redis->sessions;
+    while (s && s->next) s = s->next;
+    return s ? (client){&s->client, s} : own_clients(redis);
 }
 
-static client next_client(const session *s, client one) {
+static client next_client(const dkv_redis *redis, client one) {
     if (!one.session) return (client){one.counts->prev, NULL};
     session *next = one.session->prev;
-    return next ? (client){&next->client, next} : own_clients(s);
+    return next ? (client){&next->client, next} : own_clients(redis);
 }
 
-static uint64_t seconds_since(const session *s, int64_t then_ns) {
-    const dkv_stats *stats = s->redis->stats;
+static uint64_t seconds_since(const dkv_redis *redis, int64_t then_ns) {
+    const dkv_stats *stats = redis->stats;
     return stats ? (uint64_t)(*stats->options.now_ns - then_ns) / 1000000000 : 0;
 }
 
@@ -71,17 +96,19 @@ static bool is_type(dkv_slice word) {
     return false;
 }
 
-static bool matches(session *s, dkv_viewer viewer, const filter *f, client one) {
+static bool matches(dkv_redis *redis, const filter *f, client one) {
     const session *other = one.session;
-    const char *user = dkv_stats_user_of(one.counts->caller);
+    dkv_slice user = dkv_slice_of(dkv_stats_user_of(one.counts->caller));
     const char *type = other && other->subscriber.bytes ? "pubsub" : "normal";
-    s->redis->work_bytes += DKV_REDIS_COMMAND_BYTES;
+    bool is_seen = f->sees_all || dkv_slice_eq(f->seen_user, user);
+    redis->work_bytes += DKV_REDIS_COMMAND_BYTES;
     if (other && (other->is_stranger || other->is_broken)) return false;
-    if (other == s ? f->skips_self : !dkv_viewer_sees_user(viewer, user)) return false;
+    if (one.counts->id == f->asker ? f->skips_self : !is_seen) return false;
+    if (f->n_parts && one.counts->id % f->n_parts != f->part) return false;
     return has_id(f->ids, one.counts->id) && (!f->type || dkv_slice_is_word(*f->type, type)) &&
            (!f->address || dkv_slice_eq(*f->address, dkv_slice_of(address_of(one)))) &&
-           (!f->user || dkv_slice_eq(*f->user, dkv_slice_of(user))) &&
-           seconds_since(s, one.counts->since_ns) >= (uint64_t)f->least_age_s;
+           (!f->user || dkv_slice_eq(*f->user, user)) &&
+           seconds_since(redis, one.counts->since_ns) >= (uint64_t)f->least_age_s;
 }
 
 /* ---- INFO and LIST ---- */
@@ -104,27 +131,40 @@ static void copy_word(const char *from, char to[DKV_CALLER_MAX + 1]) {
     }
 }
 
-static void print_client(session *s, dkv_buf *text, client one) {
+static int print_client(const dkv_redis *redis, uint64_t asker, dkv_buf *text, client one) {
     static const session own = {.protocol = 2, .library = {(uint8_t *)"dkv", 3, 0}};
     const session *of = one.session ? one.session : &own;
     const dkv_stats_client *counts = one.counts;
-    char user[DKV_CALLER_MAX + 1];
+    char user[DKV_CALLER_MAX + 1], *line;
     assert(counts);
+    bool is_asker = counts->id == asker;
     copy_word(dkv_stats_user_of(counts->caller), user);
-    dkv_redis_print(
-        s, text,
+    int len = asprintf(
+        &line,
         "id=%" PRIu64 " addr=%s name=%.*s age=%" PRIu64 " idle=%" PRIu64
         " flags=%s db=%u sub=%zu psub=%zu multi=%d qbuf=0 qbuf-free=0 argv-mem=0 obl=0 oll=0 "
         "omem=%zu tot-mem=%zu cmd=%s user=%s resp=%u lib-name=%.*s lib-ver=%.*s tot-cmds=%" PRIu64
         "\n",
-        counts->id, address_of(one), WHOLE(of->name), seconds_since(s, counts->since_ns),
-        of == s ? 0 : seconds_since(s, counts->latest_ns), flag_of(of), of->database,
+        counts->id, address_of(one), WHOLE(of->name), seconds_since(redis, counts->since_ns),
+        is_asker ? 0 : seconds_since(redis, counts->latest_ns), flag_of(of), of->database,
         of->subscriber.entries[DKV_CHANNEL].len, of->subscriber.entries[DKV_CHANNEL_PATTERN].len,
         of->queue.is_open ? (int)of->queue.n : -1, of->out.len, dkv_redis_memory(of),
-        of == s            ? "client"
-        : counts->commands ? s->redis->stats->commands[counts->command].name
+        is_asker           ? "client"
+        : counts->commands ? redis->stats->commands[counts->command].name
                            : "NULL",
         user, of->protocol, WHOLE(of->library), WHOLE(of->library_version), counts->commands);
+    if (len < 0) return DKV_ERR_NO_MEMORY;
+    int err = dkv_buf_append(text, (dkv_slice){(uint8_t *)line, (size_t)len});
+    free(line);
+    return err;
+}
+
+static int print_clients(dkv_redis *redis, const filter *f, dkv_buf *text) {
+    int err = DKV_OK;
+    for (client one = first_client(redis); !err && one.counts; one = next_client(redis, one)) {
+        if (matches(redis, f, one)) err = print_client(redis, f->asker, text, one);
+    }
+    return err;
 }
 
 static bool answer_lines(session *s, dkv_buf *text) {
@@ -137,21 +177,82 @@ static bool answer_lines(session *s, dkv_buf *text) {
 bool dkv_redis_client_info(session *s, dkv_args args) {
     dkv_buf text = {0};
     (void)args;
-    print_client(s, &text, (client){&s->client, s});
+    dkv_redis_check(s, print_client(s->redis, s->number, &text, (client){&s->client, s}));
     return answer_lines(s, &text);
+}
+
+/* Takes the arguments after LIST. Returns false if their syntax is wrong. */
+static bool read_selection(dkv_args words, filter *f) {
+    if (words.n > 1 && words.n <= 1 + IDS_MAX && dkv_redis_has(words, 0, "ID")) {
+        f->ids = (dkv_args){words.at + 1, words.n - 1};
+    } else if (words.n == 2 && dkv_redis_has(words, 0, "TYPE")) {
+        f->type = &words.at[1];
+    }
+    return !words.n || f->ids.n || f->type;
+}
+
+int dkv_redis_answer_for_clients(dkv_redis *redis, dkv_slice list, dkv_buf *to) {
+    dkv_slice names[NAMES_MAX];
+    size_t n = 0;
+    while (n < NAMES_MAX && dkv_redis_next_name(&list, &names[n])) n++;
+    if (n < 2 || names[0].len != ASKER_BYTES) return DKV_OK;
+    const uint8_t *asker = names[0].data;
+    filter f = {.asker = dkv_le64(asker),
+                .part = dkv_le16(asker + 8),
+                .n_parts = dkv_le16(asker + 10),
+                .sees_all = asker[12],
+                .seen_user = names[1]};
+    return read_selection((dkv_args){names + 2, n - 2}, &f) ? print_clients(redis, &f, to) : DKV_OK;
+}
+
+/* Adds the next part to subscriber.answers. Returns false if the command must wait. */
+static bool ask_for_part(session *s, const filter *f, dkv_args words, uint16_t n_parts) {
+    uint8_t asker[ASKER_BYTES];
+    dkv_slice names[NAMES_MAX] = {{asker, sizeof asker}, f->seen_user};
+    dkv_put_le64(asker, f->asker);
+    dkv_put_le16(asker + 8, s->subscriber.part);
+    dkv_put_le16(asker + 10, n_parts);
+    asker[12] = f->sees_all;
+    for (size_t i = 0; i < words.n; i++) names[2 + i] = words.at[i];
+    return dkv_redis_ask_for_clients(s, (dkv_args){names, 2 + words.n});
+}
+
+/* Fills subscriber.answers, or subscriber.refusal. Returns false if the command must wait. */
+static bool ask_members(session *s, const filter *f, dkv_args words) {
+    dkv_redis_subscriber *self = &s->subscriber;
+    for (uint16_t n_parts; self->part < (n_parts = (uint16_t)(1u << 3 * self->n_splits));) {
+        if (!ask_for_part(s, f, words, n_parts)) return false;
+        self->has_answers = false;
+        self->part++;
+        if (!self->refusal.len) continue;
+        if (self->n_splits == SPLITS_MAX) break;
+        uint8_t n_splits = self->n_splits;
+        dkv_redis_forget_reply(s);
+        self->n_splits = (uint8_t)(n_splits + 1);
+    }
+    return true;
+}
+
+/* A node that cannot ask, for example because it is stopping, lists its own clients. */
+static bool list_clients(session *s, const filter *f, dkv_args words) {
+    dkv_redis_subscriber *self = &s->subscriber;
+    bool asks = s->redis->is_standalone &&
+                dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_CLIENT_LISTS);
+    if (self->is_asking || (asks && !ask_members(s, f, words))) return false;
+    if (!asks || self->refusal.len) {
+        dkv_redis_forget_reply(s);
+        dkv_redis_check(s, print_clients(s->redis, f, &self->answers));
+    }
+    answer_lines(s, &self->answers);
+    dkv_redis_forget_reply(s);
+    return true;
 }
 
 /* CLIENT LIST [TYPE type | ID id ...] */
 bool dkv_redis_client_list(session *s, dkv_args args) {
-    dkv_buf text = {0};
-    filter f = {0};
-    if (args.n > 3 && args.n <= 3 + IDS_MAX && dkv_redis_has(args, 2, "ID")) {
-        f.ids = (dkv_args){args.at + 3, args.n - 3};
-    } else if (args.n == 4 && dkv_redis_has(args, 2, "TYPE")) {
-        f.type = &args.at[3];
-    } else if (args.n > 2) {
-        return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
-    }
+    dkv_args words = {args.at + 2, args.n - 2};
+    filter f = filter_for(s);
+    if (!read_selection(words, &f)) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
     if (f.type && !is_type(*f.type))
         return dkv_redis_fail(s, "ERR Unknown client type '%.*s'", DKV_REDIS_QUOTED(*f.type));
     for (size_t i = 0; i < f.ids.n; i++) {
@@ -159,11 +260,7 @@ bool dkv_redis_client_list(session *s, dkv_args args) {
         if (!dkv_slice_is_number(f.ids.at[i], &id))
             return dkv_redis_fail(s, "ERR Invalid client ID");
     }
-    dkv_viewer viewer = dkv_redis_viewer_of(s);
-    for (client one = first_client(s); one.counts; one = next_client(s, one)) {
-        if (matches(s, viewer, &f, one)) print_client(s, &text, one);
-    }
-    return answer_lines(s, &text);
+    return list_clients(s, &f, words);
 }
 
 /* ---- KILL ---- */
@@ -211,7 +308,9 @@ bool dkv_redis_client_kill(session *s, dkv_args args) {
     char why[DKV_DETAIL_MAX];
     bool has_options = args.n > 3;
     if (has_options && args.n % 2) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
-    filter f = {.address = has_options ? NULL : &args.at[2], .skips_self = has_options};
+    filter f = filter_for(s);
+    f.address = has_options ? NULL : &args.at[2];
+    f.skips_self = has_options;
     for (size_t i = 2; has_options && i < args.n; i += 2) {
         const char *error = read_option(args, i, &f);
         if (error) return dkv_redis_fail(s, "%s", error);
@@ -220,9 +319,9 @@ bool dkv_redis_client_kill(session *s, dkv_args args) {
     if (viewer.is_operator && !dkv_redis_may(s, DKV_REDIS_CLOSES_CLIENTS, (dkv_slice){0}, why))
         return dkv_redis_fail(s, "NOPERM %s", why);
     int64_t n = 0;
-    for (client one = first_client(s), next; one.counts; one = next) {
-        next = next_client(s, one);
-        if (!matches(s, viewer, &f, one)) continue;
+    for (client one = first_client(s->redis), next; one.counts; one = next) {
+        next = next_client(s->redis, one);
+        if (!matches(s->redis, &f, one)) continue;
         close_client(s, one);
         n++;
     }

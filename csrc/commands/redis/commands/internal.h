@@ -155,6 +155,13 @@ void dkv_redis_channels_end(dkv_redis_session *s);
 
 dkv_redis_begin_command dkv_redis_sentinel_command, dkv_redis_role, dkv_redis_pubsub;
 
+/* Asks all members the question of clients.c, and adds to subscriber.answers or subscriber.refusal.
+ * Returns false if the command must wait. */
+bool dkv_redis_ask_for_clients(dkv_redis_session *s, dkv_args names);
+
+/* In clients.c: appends this node's answer. `list` may be any bytes. NO_MEMORY. */
+int dkv_redis_answer_for_clients(dkv_redis *redis, dkv_slice list, dkv_buf *to);
+
 /* Takes the first name of a list in a question or an answer. Returns false if there is none. */
 static inline bool dkv_redis_next_name(dkv_slice *list, dkv_slice *name) {
     if (list->len < 2 || list->len - 2 < dkv_le16(list->data)) return false;

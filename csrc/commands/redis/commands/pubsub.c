@@ -29,6 +29,7 @@ typedef enum topic {
     HOT_KEYS,  /* see load.c */
     READERS,   /* the names are readers of 8 bytes, see sentinel.h; the answer is empty */
     ROLL_CALL, /* has the number of a member instead of names, see sentinel.h */
+    CLIENTS,   /* see clients.c */
     AUDIENCE = DKV_AUDIENCE_TOPIC, /* has a format of its own */
 } topic;
 
@@ -107,6 +108,8 @@ int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to)
         }
     } else if (question.data[0] == HOT_KEYS && redis->stats) {
         err = add_hot_keys(redis->stats, to);
+    } else if (question.data[0] == CLIENTS) {
+        err = dkv_redis_answer_for_clients(redis, names, to);
     } else if (question.data[0] == READERS) {
         while (dkv_redis_next_name(&names, &name) && name.len == 8)
             dkv_redis_learn_reader(&redis->sentinel, dkv_le64(name.data));
@@ -189,6 +192,10 @@ static bool ask(session *s, topic about, dkv_channel_kind kind, dkv_args names) 
     }
     dkv_buf_free(&question);
     return !self->is_asking;
+}
+
+bool dkv_redis_ask_for_clients(session *s, dkv_args names) {
+    return ask(s, CLIENTS, DKV_CHANNEL, names);
 }
 
 /* ---- the command ---- */
