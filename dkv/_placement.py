@@ -1,10 +1,11 @@
-"""The ring that a new `Cluster` or `World` begins with."""
+"""The ring that a new `Cluster` or `World` begins with, and the zones of later nodes."""
 
 import functools
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
 from dkv._teams import TOKEN_NAME
+from dkv._warn import warn
 from dkv.errors import InvalidArgumentError
 from dkv.ring import Member, Nodes, Ring, _is_count, _members_of, _usual_replication
 
@@ -53,3 +54,20 @@ def by_seniority(ring: Ring) -> list[str]:
     """The nodes, with those last that leave first when the cluster shrinks."""
     teams = sorted(ring.teams, key=len, reverse=True) or [ring.nodes]
     return [node for team in teams for node in team]
+
+
+def lack_of_zones(members: Collection[Member]) -> Iterator[str]:
+    """A sentence, if only some of the members have a zone."""
+    if (lacking := [one.id for one in members if not one.zone]) and len(lacking) < len(members):
+        yield (
+            f"Other nodes have zones, but not {', '.join(lacking)}, so two copies of a key may "
+            "end up in one zone. Name the zone of each new node, or set it with `dkv plan zone`."
+        )
+
+
+def warn_of_missing_zones(ring: Ring, new: Iterable[Member], replaced: str | None = None) -> None:
+    """Warns if nodes join a ring with zones, and neither have nor inherit one."""
+    zoned = [one for one in ring.members if one.zone]
+    if all(one.id != replaced for one in zoned):
+        for sentence in lack_of_zones([*zoned, *new]):
+            warn(sentence)

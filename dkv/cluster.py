@@ -460,7 +460,8 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
         interrupted, the change goes on, also when the cluster is started again in its directory.
         The same call then waits for its end. Raises `NoSpaceError` if the change waits for room on
         the disk of the new node. `regroup` forms teams in the same change, as in `Client.plan`.
-        In a local cluster with zones, a node without an id or zone joins the lightest zone.
+        In a local cluster with zones, a node without an id or zone joins the lightest zone. Any
+        other node without a zone causes a warning there.
         Like `Plan.apply`, it refuses a change that cannot fit, or while a member stays down.
 
         >>> cluster.add()
@@ -490,13 +491,19 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
             self._update_backup(only_if_moved=True)
 
     def replace(
-        self, node: str, new: str | Member | None = None, *, machine: str | None = None
+        self,
+        node: str,
+        new: str | Member | None = None,
+        *,
+        machine: str | None = None,
+        zone: str = "",
     ) -> str:
         """Replaces `node`, running or dead, by a new one that gets exactly its keys.
 
-        The new one runs on `machine`; default: that of `node`. Can be repeated like `add`.
+        The new one runs on `machine`, in `zone`; default: those of `node`. In another zone, it may
+        get other keys. Can be repeated like `add`.
         """
-        return self._join(new, node, machine)
+        return self._join(new, node, machine, zone)
 
     @exclusive
     def remove(self, node: str) -> None:

@@ -380,6 +380,7 @@ class Admin(ManyKeys, AllKeys):
         replace: Mapping[str, str | Member] | None = None,
         weights: Mapping[str, int] | None = None,
         addresses: Mapping[str, str] | None = None,
+        zones: Mapping[str, str] | None = None,
         replication: int | None = None,
         regroup: bool = False,
     ) -> Plan:
@@ -388,8 +389,9 @@ class Admin(ManyKeys, AllKeys):
         - `add`: new nodes with their addresses. Start them with `dkv-node --join`.
         - `remove`: ids of nodes. Their keys move to the others.
         - `replace`: maps nodes to new ones, which get exactly their keys.
-        - `weights`, `addresses`: new values for existing nodes. The plain address of a node moves
-          to the same machine, with the same port.
+        - `weights`, `addresses`, `zones`: new values for existing nodes. The plain address of a
+          node moves to the same machine, with the same port. If new zones split teams, the plan
+          regroups the nodes.
         - `replication`: another number of copies.
         - `regroup`: forms as many complete teams as possible (see `Ring.teams`). With N nodes, no
           key moves. A cluster with teams keeps them in any plan, unless the weights differ.
@@ -412,6 +414,7 @@ class Admin(ManyKeys, AllKeys):
             replace_nodes=replace,
             weights=weights,
             addresses=addresses,
+            zones=zones,
             replication=replication,
             regroup=regroup,
         )

@@ -259,9 +259,18 @@ def _vital(ring: Ring, places: Iterable[tuple[str, str]]) -> Iterator[tuple[str,
             yield place, at, percent(share)
 
 
+def _missing_zones(ring: Ring, fixes: Fixes) -> Findings:
+    if (at := [one.id for one in ring.members if not one.zone]) and len(at) < len(ring.members):
+        message = f"other nodes have zones, but not {listed(at)}. "
+        message += "Two copies of a key may be in one zone."
+        plan = "plan zone " + " ".join(f"{node}=ZONE" for node in at)
+        yield Finding("copies", at, message, f"Run {fixes.run(plan)} and {fixes.run('apply')}.")
+
+
 def copies(facts: Examination, fixes: Fixes) -> Findings:
     """A node, host or zone that the cluster cannot do without."""
     ring = facts.map.ring
+    yield from _missing_zones(ring, fixes)
     if ring.replication < 3:
         message = f"the replication factor is {ring.replication}, so one failing node stops writes."
         fix = f"With three nodes or more, run {fixes.run('plan replication 3')} "

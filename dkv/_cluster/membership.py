@@ -17,6 +17,7 @@ from dkv._admin import room
 from dkv._cluster.machines import Machines
 from dkv._cluster.runner import Runner
 from dkv._cluster.site import Call, Site
+from dkv._placement import warn_of_missing_zones
 from dkv._warn import warn
 from dkv.errors import Error, NoSpaceError, OutOfMemoryError, PreconditionError, UnavailableError
 from dkv.plan import POLL_S, Change, Plan, await_members
@@ -93,7 +94,18 @@ class Membership:
             (id,) = self.grow([replace(member, zone=zone or member.zone)], call, regroup)
         self._site.unfinished.pop(id, None)
         self._site.describe()
+        self.check_zone(id, zone or (node.zone if isinstance(node, Member) else ""))
         return id
+
+    def check_zone(self, node: str, zone: str) -> None:
+        """Raises an error if `node` has joined earlier, and not in the zone that a call names."""
+        has = next(one.zone for one in self._site.ring.members if one.id == node)
+        if zone and zone != has:
+            where = f"in the zone {has}" if has else "without a zone"
+            raise PreconditionError(
+                f"{node} has already joined {where}: to change that, run `dkv plan zone "
+                f"{node}={zone}`"
+            )
 
     def grow(
         self, nodes: Sequence[str | Member | None], call: Call | None = None, regroup: bool = False
@@ -233,6 +245,7 @@ class Membership:
         for node in nodes:
             new = node or Member(self._free_id(), zone=self._usual_zone(members))
             named = new if isinstance(new, Member) else Member(new)
+            warn_of_missing_zones(self._site.ring, [named], replaced)
             if process := self._processes.get(named.id):
                 if named.id not in self._site.joining:
                     raise PreconditionError(f"there is already a node {named.id} in this cluster")

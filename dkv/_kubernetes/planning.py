@@ -1,7 +1,5 @@
 """Plans the changes that pods make, so that each team spans the zones."""
 
-import functools
-import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
@@ -27,16 +25,9 @@ def next_ring(
     remove: Sequence[str] = (),
 ) -> tuple[dkv.Ring, dict[str, float]]:
     """Like `changed_ring`, but all members also get the zones of their pods."""
-    placed, count = in_zones([*ring.members, *add], zones), len(ring.members)
-    changed = functools.partial(
-        changed_ring, dkv.Ring(placed[:count], ring.replication), add=placed[count:], remove=remove
-    )
-    after = changed()
-    # Kubernetes numbers the pods without regard to their zones, so old teams may have to part.
-    fewest = math.ceil(len(after[0].nodes) / ring.replication)
-    if any(one.zone for one in placed) and len(after[0].teams) > fewest:
-        return min(after, changed(regroup=True), key=lambda one: len(one[0].teams))
-    return after
+    placed = in_zones([*ring.members, *add], zones)
+    staying = {one.id: one.zone for one in placed if one.id not in remove}
+    return changed_ring(ring, add=placed[len(ring.members) :], remove=remove, zones=staying)
 
 
 def plan(

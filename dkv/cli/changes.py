@@ -3,7 +3,7 @@
 import json
 import shlex
 from collections.abc import Callable
-from dataclasses import astuple
+from dataclasses import astuple, replace
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ from dkv._commands import connected, connection_options, given_directory, leadin
 from dkv._views import differences
 from dkv.cli.common import EXIT_NOT_DONE
 from dkv.cli.help import Listing
+from dkv.cli.zones import zone_of, zone_option
 from dkv.errors import PreconditionError
 from dkv.plan import Plan, await_members, begin, check_not_cancelled, wait, with_port
 
@@ -42,6 +43,7 @@ def plan_command() -> None:
     dkv plan remove n2                         its keys move to the others
     dkv plan replace n2 with n7=10.0.0.7:7001  n7 gets exactly the keys of n2
     dkv plan weight n3 2                       twice as many keys
+    dkv plan zone n3=b                         corrects the zone of n3
     dkv plan address n3=10.0.0.9:7001          n3 moves to another machine
     dkv plan replication 3                     another number of copies
     dkv plan regroup                           teams of nodes that hold the same keys
@@ -113,9 +115,13 @@ def plain_address(address: str, port: int | None) -> str:
     return with_port(address, port) if port else ""
 
 
+def _in_zone(new: dkv.Member, zone: str, ring: dkv.Ring, replaced: str | None = None) -> dkv.Member:
+    return replace(new, zone=zone_of(new.id, zone, ring, replaced))
+
+
 @plan_command.command("add")
 @click.argument("nodes", nargs=-1, required=True, type=address_of, metavar="ID=HOST:PORT...")
-@click.option("--zone", default="", help="Nodes in the same zone may fail together.")
+@zone_option
 @click.option("--host", default="", help="The machine, if it runs several nodes.")
 @click.option("--weight", type=click.IntRange(1, 16), default=1, show_default=True)
 @plain_port_option
@@ -131,10 +137,14 @@ def add(
 ) -> None:
     """Plan to add nodes. Start each of them with `dkv-node --join`."""
     members = [
-        dkv.Member(id, address, host, zone, weight=weight, plain=plain_address(address, plain_port))
+        dkv.Member(id, address, host, weight=weight, plain=plain_address(address, plain_port))
         for id, address in nodes
     ]
-    show(connect, timeout, lambda client: client.plan(add=members))
+
+    def make(client: "dkv.Client") -> Plan:
+        return client.plan(add=[_in_zone(one, zone, client.ring) for one in members])
+
+    show(connect, timeout, make)
 
 
 @plan_command.command("remove")
@@ -150,6 +160,7 @@ def remove(nodes: tuple[str, ...], connect: str | None, timeout: float) -> None:
 @click.argument("with_", metavar="with", type=click.Choice(["with"]))
 @click.argument("new", metavar="ID=HOST:PORT")
 @click.argument("more", nargs=-1, metavar="...")
+@zone_option
 @plain_port_option
 @connection_options
 def replace_node(
@@ -157,11 +168,14 @@ def replace_node(
     with_: str,
     new: str,
     more: tuple[str, ...],
+    zone: str,
     plain_port: int | None,
     connect: str | None,
     timeout: float,
 ) -> None:
     """Plan to replace NODE, running or dead, by a new one that gets exactly its keys.
+
+    By default, the new node gets the zone of NODE. In another zone, it may get other keys.
 
     \b
     To replace several nodes in one change, repeat the three words:
@@ -176,7 +190,12 @@ def replace_node(
     }
     if len(heirs) < len(words) // 3:
         raise click.UsageError("a node can be replaced only once")
-    show(connect, timeout, lambda client: client.plan(replace=heirs))
+
+    def make(client: "dkv.Client") -> Plan:
+        placed = {old: _in_zone(one, zone, client.ring, old) for old, one in heirs.items()}
+        return client.plan(replace=placed)
+
+    show(connect, timeout, make)
 
 
 @plan_command.command("weight")
@@ -186,6 +205,25 @@ def replace_node(
 def weight(node: str, weight: int, connect: str | None, timeout: float) -> None:
     """Plan to give NODE another weight. A node with weight 2 holds twice as many keys."""
     show(connect, timeout, lambda client: client.plan(weights={node: weight}))
+
+
+@plan_command.command("zone")
+@click.argument("nodes", nargs=-1, required=True, metavar="ID=ZONE...")
+@connection_options
+def change_zones(nodes: tuple[str, ...], connect: str | None, timeout: float) -> None:
+    """Plan to set or correct the zones of nodes. Keys move so that their copies span the zones.
+
+    `ID=` takes the zone of a node away.
+    """
+    zones = {}
+    for word in nodes:
+        id, equals, zone = word.partition("=")
+        if not equals:
+            raise click.BadParameter(f"{word!r} is not of the form ID=ZONE")
+        if id in zones:
+            raise click.UsageError(f"{id} can have only one zone")
+        zones[id] = zone
+    show(connect, timeout, lambda client: client.plan(zones=zones))
 
 
 @plan_command.command("address")

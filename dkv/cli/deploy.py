@@ -220,7 +220,9 @@ def _opened(
         )
     placed = {machine: described["nodes"][id].get("zone", "") for id, machine in present.items()}
     if zones and placed != dict(zip(machines, named, strict=True)):
-        raise PreconditionError("the machines have other zones, and `dkv deploy` cannot move them")
+        raise PreconditionError(
+            "the machines have other zones: to change them, use `dkv plan zone`"
+        )
     if options["replication"] not in (None, described["replication"]):
         raise PreconditionError("to change the number of copies, use `dkv plan replication`")
     if present and phase != "ready":

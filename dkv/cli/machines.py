@@ -8,6 +8,7 @@ from dkv._views import teams
 from dkv.cli.deploy import attached
 from dkv.cli.help import Listing
 from dkv.cli.up import print_nodes
+from dkv.cli.zones import zone_of, zone_option
 from dkv.cluster import Cluster
 from dkv.errors import InvalidArgumentError
 from dkv.ring import Ring
@@ -50,7 +51,7 @@ def machine_command() -> None:
 
 @machine_command.command("add")
 @click.argument("machine")
-@click.option("--zone", default="", help="Machines in the same zone may fail together.")
+@zone_option
 @move_option
 @directory_option
 def add(machine: str, zone: str, moves: bool) -> None:
@@ -61,9 +62,14 @@ def add(machine: str, zone: str, moves: bool) -> None:
     """
     with attached() as cluster:
         before = cluster.ring
+        site = cluster._machines()
+        if joined := [id for id in site.nodes_on(machine) if id in cluster.nodes]:
+            for id in joined:
+                cluster._membership.check_zone(id, zone)
+        else:
+            zone = zone_of(machine, zone, before)
         if moves:
             _move_old_data(cluster, machine)
-        site = cluster._machines()
         there = site.nodes_on(machine)
         if members := [id for id in there if id in cluster.nodes and id not in site.unfinished]:
             cluster._start_ended(members)
@@ -105,12 +111,14 @@ def _explain_teams(before: Ring, after: Ring) -> None:
 @machine_command.command("replace")
 @click.argument("old")
 @click.argument("new")
+@zone_option
 @move_option
 @directory_option
-def replace(old: str, new: str, moves: bool) -> None:
+def replace(old: str, new: str, zone: str, moves: bool) -> None:
     """Replace a running or dead machine by one that gets exactly its keys.
 
-    OLD is a machine or a node. If it answers, its copy of the data is deleted at the end.
+    OLD is a machine or a node. If it answers, its copy of the data is deleted at the end. By
+    default, NEW gets the zone of OLD. In another zone, it may get other keys.
     """
     with attached() as cluster:
         node = node_of(cluster, old)
@@ -118,10 +126,11 @@ def replace(old: str, new: str, moves: bool) -> None:
             raise InvalidArgumentError(
                 f"{new} is already in the cluster: `dkv machine add` brings its node back"
             )
+        zone = zone_of(new, zone, cluster.ring, node)
         if moves:
             _move_old_data(cluster, new)
         _announce(cluster, node)
-        cluster.replace(node, machine=new)
+        cluster.replace(node, machine=new, zone=zone)
         print_nodes(cluster)
 
 
@@ -158,6 +167,6 @@ def _announce(cluster: Cluster, node: str) -> None:
 @machine_command.command("list")
 @directory_option
 def list_machines() -> None:
-    """List the machines, their nodes, and whether these are running."""
+    """List the machines, their nodes, teams and zones, and whether the nodes are running."""
     with attached(changes=False) as cluster:
         print_nodes(cluster)

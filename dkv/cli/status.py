@@ -3,7 +3,7 @@
 import json
 import os
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict
 from pathlib import Path
 from textwrap import fill
@@ -65,6 +65,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
     \b
     The first table:
       team                 nodes of one team hold the same keys; only in clusters with teams
+      zone                 only in clusters with zones
       state                "good", or what is wrong with the node
       keys                 in its store, without deleted keys
       live data, log       size of the current records, and of the log files that contain them
@@ -119,7 +120,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
     else:
         if change:
             click.echo(f"The cluster is changing: {change}\n")
-        console().print(status_table(answers))
+        console().print(status_table(answers, ring.members))
         click.echo()
         console().print(healing_table(answers))
         if outage := trouble.lost_majority(ring, [node for node in answers if not answers[node]]):
@@ -137,9 +138,9 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
         raise SystemExit(EXIT_NOT_DONE)
 
 
-def status_table(answers: ClusterStatus) -> Table:
+def status_table(answers: ClusterStatus, members: Iterable[dkv.Member] = ()) -> Table:
     """A table with one line for each node."""
-    table = NodeTable(answers.teams)
+    table = NodeTable(answers.teams, members)
     table.add_column("state")
     for title in ("keys", "live data", "log", "puts", "gets", "failed", "up for"):
         table.add_column(title, justify="right")
@@ -260,7 +261,7 @@ def ring(
                 replicas = shown.list_at(_core.key_hash(name, database)[0])
             click.echo(f"{key}: {' '.join(replicas)}")
         return
-    table = NodeTable(shown.teams)
+    table = NodeTable(shown.teams, shown.members)
     table.add_column("owner of", justify="right")
     table.add_column("replica of", justify="right")
     owned, held = shown.shares(), shown.replica_shares()

@@ -166,7 +166,7 @@ def warnings_as_messages() -> Iterator[None]:
 
 def print_nodes(cluster: Cluster) -> list[str]:
     """Prints the nodes on other machines. Returns those that have ended."""
-    table = NodeTable(cluster.ring.teams)
+    table = NodeTable(cluster.ring.teams, cluster.ring.members)
     for title in ("machine", "address", "client port", "state"):
         table.add_column(title)
     states = {node: cluster.state(node) for node in cluster.nodes}
@@ -266,7 +266,7 @@ def print_up(
     cluster: Cluster, addresses: str, others: list[running.Running], *, keeps: bool
 ) -> None:
     """Prints the nodes and how to use the cluster."""
-    table = NodeTable(cluster.ring.teams)
+    table = NodeTable(cluster.ring.teams, cluster.ring.members)
     for title in ("address", "process", "log"):
         table.add_column(title)
     for node in cluster.nodes:

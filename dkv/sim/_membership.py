@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dkv import _core
 from dkv._admin import restart
-from dkv._placement import by_seniority
+from dkv._placement import by_seniority, warn_of_missing_zones
 from dkv._timeout import Seconds, wait_seconds
 from dkv._views.calls import Fault
 from dkv.errors import (
@@ -217,7 +217,9 @@ class Membership:
         """
         new = self._newcomer(node, machine)
         zone = zone or (new.zone if node else _lightest_zone(self.ring.members))
-        self._change("add", new.id, add=[dataclasses.replace(new, zone=zone)], regroup=regroup)
+        new = dataclasses.replace(new, zone=zone)
+        warn_of_missing_zones(self.ring, [new])
+        self._change("add", new.id, add=[new], regroup=regroup)
         return new.id
 
     def remove(self, node: str) -> None:
@@ -226,11 +228,18 @@ class Membership:
         self._change("remove", node, remove=node)
 
     def replace(
-        self, node: str, new: str | Member | None = None, *, machine: str | None = None
+        self,
+        node: str,
+        new: str | Member | None = None,
+        *,
+        machine: str | None = None,
+        zone: str = "",
     ) -> str:
         """Replaces `node`, running or dead, by a new one that gets exactly its keys."""
         self._of_node(node)
         heir = self._newcomer(new, machine)
+        heir = dataclasses.replace(heir, zone=zone or heir.zone)
+        warn_of_missing_zones(self.ring, [heir], node)
         self._change("replace", f"{node}, {heir.id}", replace_nodes={node: heir})
         return heir.id
 

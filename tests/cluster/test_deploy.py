@@ -12,6 +12,7 @@ import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
 from pathlib import Path
+from unittest import mock
 
 import archives
 import pytest
@@ -69,6 +70,21 @@ def test_the_guide_grows_a_cluster_with_zones_to_six_machines(network):
     with dkv.Cluster.attach("prod") as cluster:
         zones = {member.id: member.zone for member in cluster.ring.members}
         assert [sorted(map(zones.get, team)) for team in cluster.ring.teams] == [list("abc")] * 2
+
+
+@pytest.mark.release
+@in_network(5)
+def test_a_forgotten_zone_is_noticed_and_corrected(network):
+    deploy(network, "db1 db2 db3 --zones a,b,c")
+    assert "dkv: Other nodes have zones, but not n4" in run("machine add db4")
+    assert "dkv plan zone n4=a" in run("machine add db4 --zone a", 5)
+    run("plan zone n4=a")
+    run("apply")
+    run("deploy prod db1 db2 db3 db4 --zones a,b,c,a")
+    run("machine add db4 --zone a")
+    with mock.patch("dkv.cli.zones._is_interactive", return_value=True):
+        assert "Which zone is db5 in? [a]" in run("machine replace db4 db5", input="b\n")
+    assert re.search(r"n5 +2 +b +db5", run("machine list"))
 
 
 @pytest.mark.release
