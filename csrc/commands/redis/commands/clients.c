@@ -2,11 +2,14 @@
  * (stats/stats.h). A user who is no operator sees, closes and unblocks only its own connections.
  *
  * With dkv_redis.is_standalone, LIST asks all members (pubsub.c). Answers have a limit, so a long
- * list comes in parts, by the remainders of the ids. The question has these names:
+ * list comes in parts, by the remainders of the ids. The question has these bytes:
  *
- *   the asker's id (8 bytes), the part (2), the number of parts (2), whether it sees all users (1)
- *   the user that it sees otherwise
- *   the arguments after LIST */
+ *   1   DKV_REDIS_CLIENTS_TOPIC
+ *   8   the asker's id
+ *   2   the part
+ *   2   the number of parts
+ *   1   whether the asker sees all users
+ *   the rest: a list of names: the user that it sees otherwise, and the arguments after LIST */
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -17,8 +20,8 @@
 #include "redis/commands/internal.h"
 
 #define IDS_MAX 1024u /* after LIST ID */
-#define ASKER_BYTES 13u
-#define NAMES_MAX (3 + IDS_MAX) /* in a question */
+#define HEAD 14u
+#define NAMES_MAX (2 + IDS_MAX) /* in a question */
 #define SPLITS_MAX 3u           /* each makes eight times as many parts */
 
 typedef dkv_redis_session session;
@@ -191,30 +194,39 @@ static bool read_selection(dkv_args words, filter *f) {
     return !words.n || f->ids.n || f->type;
 }
 
-int dkv_redis_answer_for_clients(dkv_redis *redis, dkv_slice list, dkv_buf *to) {
-    dkv_slice names[NAMES_MAX];
+int dkv_redis_answer_for_clients(dkv_redis *redis, dkv_slice question, dkv_buf *to) {
+    if (question.len < HEAD) return DKV_OK;
+    dkv_slice list = {question.data + HEAD, question.len - HEAD}, names[NAMES_MAX];
     size_t n = 0;
     while (n < NAMES_MAX && dkv_redis_next_name(&list, &names[n])) n++;
-    if (n < 2 || names[0].len != ASKER_BYTES) return DKV_OK;
-    const uint8_t *asker = names[0].data;
-    filter f = {.asker = dkv_le64(asker),
-                .part = dkv_le16(asker + 8),
-                .n_parts = dkv_le16(asker + 10),
-                .sees_all = asker[12],
-                .seen_user = names[1]};
-    return read_selection((dkv_args){names + 2, n - 2}, &f) ? print_clients(redis, &f, to) : DKV_OK;
+    if (!n) return DKV_OK;
+    filter f = {.asker = dkv_le64(question.data + 1),
+                .part = dkv_le16(question.data + 9),
+                .n_parts = dkv_le16(question.data + 11),
+                .sees_all = question.data[13],
+                .seen_user = names[0]};
+    return read_selection((dkv_args){names + 1, n - 1}, &f) ? print_clients(redis, &f, to) : DKV_OK;
 }
 
 /* Adds the next part to subscriber.answers. Returns false if the command must wait. */
 static bool ask_for_part(session *s, const filter *f, dkv_args words, uint16_t n_parts) {
-    uint8_t asker[ASKER_BYTES];
-    dkv_slice names[NAMES_MAX] = {{asker, sizeof asker}, f->seen_user};
-    dkv_put_le64(asker, f->asker);
-    dkv_put_le16(asker + 8, s->subscriber.part);
-    dkv_put_le16(asker + 10, n_parts);
-    asker[12] = f->sees_all;
-    for (size_t i = 0; i < words.n; i++) names[2 + i] = words.at[i];
-    return dkv_redis_ask_for_clients(s, (dkv_args){names, 2 + words.n});
+    if (s->subscriber.has_answers) return true;
+    uint8_t head[HEAD] = {DKV_REDIS_CLIENTS_TOPIC};
+    dkv_buf question = {0};
+    dkv_put_le64(head + 1, f->asker);
+    dkv_put_le16(head + 9, s->subscriber.part);
+    dkv_put_le16(head + 11, n_parts);
+    head[13] = f->sees_all;
+    dkv_redis_check(s, dkv_buf_append(&question, (dkv_slice){head, HEAD}));
+    dkv_redis_check(s, dkv_redis_add_name(&question, f->seen_user));
+    for (size_t i = 0; i < words.n; i++)
+        dkv_redis_check(s, dkv_redis_add_name(&question, words.at[i]));
+    dkv_publication asked = {.payload = dkv_buf_slice(&question), .kind = DKV_PUBLICATION_ASKS};
+    s->subscriber.is_asking = true;
+    s->in_flight++;
+    s->redis->port->broadcast(s, DKV_REDIS_ASKS, &asked);
+    dkv_buf_free(&question);
+    return !s->subscriber.is_asking;
 }
 
 /* Fills subscriber.answers, or subscriber.refusal. Returns false if the command must wait. */

@@ -155,12 +155,18 @@ void dkv_redis_channels_end(dkv_redis_session *s);
 
 dkv_redis_begin_command dkv_redis_sentinel_command, dkv_redis_role, dkv_redis_pubsub;
 
-/* Asks all members the question of clients.c, and adds to subscriber.answers or subscriber.refusal.
- * Returns false if the command must wait. */
-bool dkv_redis_ask_for_clients(dkv_redis_session *s, dkv_args names);
+#define DKV_REDIS_CLIENTS_TOPIC 17u /* the first byte of the question of CLIENT LIST */
 
-/* In clients.c: appends this node's answer. `list` may be any bytes. NO_MEMORY. */
-int dkv_redis_answer_for_clients(dkv_redis *redis, dkv_slice list, dkv_buf *to);
+/* In clients.c: appends this node's answer. `question` may be any bytes. NO_MEMORY. */
+int dkv_redis_answer_for_clients(dkv_redis *redis, dkv_slice question, dkv_buf *to);
+
+/* Appends a name to a list in a question or an answer. NO_MEMORY. */
+static inline int dkv_redis_add_name(dkv_buf *list, dkv_slice name) {
+    uint8_t len[2];
+    dkv_put_le16(len, (uint16_t)name.len);
+    int err = dkv_buf_append(list, (dkv_slice){len, sizeof len});
+    return err ? err : dkv_buf_append(list, name);
+}
 
 /* Takes the first name of a list in a question or an answer. Returns false if there is none. */
 static inline bool dkv_redis_next_name(dkv_slice *list, dkv_slice *name) {

@@ -29,18 +29,11 @@ typedef enum topic {
     HOT_KEYS,  /* see load.c */
     READERS,   /* the names are readers of 8 bytes, see sentinel.h; the answer is empty */
     ROLL_CALL, /* has the number of a member instead of names, see sentinel.h */
-    CLIENTS,   /* see clients.c */
-    AUDIENCE = DKV_AUDIENCE_TOPIC, /* has a format of its own */
+    AUDIENCE = DKV_AUDIENCE_TOPIC,     /* has a format of its own */
+    CLIENTS = DKV_REDIS_CLIENTS_TOPIC, /* likewise, see clients.c */
 } topic;
 
 _Static_assert(DKV_DATABASES <= 16, "a question has a bit for each database");
-
-static int add_name(dkv_buf *list, dkv_slice name) {
-    uint8_t len[2];
-    dkv_put_le16(len, (uint16_t)name.len);
-    int err = dkv_buf_append(list, (dkv_slice){len, sizeof len});
-    return err ? err : dkv_buf_append(list, name);
-}
 
 static bool is_cheap(dkv_slice pattern) {
     return pattern.len <= DKV_CHANNEL_MAX && dkv_glob_cost(pattern) <= PATTERN_MAX;
@@ -95,6 +88,8 @@ static int count_audience(dkv_redis *redis, dkv_slice list, dkv_buf *to) {
 int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to) {
     if (question.len && question.data[0] == AUDIENCE)
         return count_audience(redis, (dkv_slice){question.data + 1, question.len - 1}, to);
+    if (question.len && question.data[0] == CLIENTS)
+        return dkv_redis_answer_for_clients(redis, question, to);
     if (question.len < HEAD || question.data[1] >= DKV_CHANNEL_KINDS) return DKV_OK;
     const dkv_rosters *table = &redis->channels.tables[question.data[1]];
     unsigned databases = dkv_le16(question.data + 2);
@@ -108,8 +103,6 @@ int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to)
         }
     } else if (question.data[0] == HOT_KEYS && redis->stats) {
         err = add_hot_keys(redis->stats, to);
-    } else if (question.data[0] == CLIENTS) {
-        err = dkv_redis_answer_for_clients(redis, names, to);
     } else if (question.data[0] == READERS) {
         while (dkv_redis_next_name(&names, &name) && name.len == 8)
             dkv_redis_learn_reader(&redis->sentinel, dkv_le64(name.data));
@@ -118,7 +111,7 @@ int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to)
     } else if (question.data[0] == MASTERS) {
         for (size_t i = DKV_REDIS_NAMES_MAX; !err && i--;) {
             name = dkv_buf_slice(&redis->sentinel.names[i]);
-            if (name.len) err = add_name(to, name);
+            if (name.len) err = dkv_redis_add_name(to, name);
         }
     } else if (question.data[0] == CHANNELS && dkv_redis_next_name(&names, &name) &&
                is_cheap(name)) {
@@ -126,7 +119,7 @@ int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to)
         for (size_t at = 0; !err && (one = dkv_rosters_next(table, one, &at));) {
             redis->work_bytes += name.len * one->name.len;
             if (dkv_glob_matches(name, one->name) && count_visible(redis, databases, one))
-                err = add_name(to, one->name);
+                err = dkv_redis_add_name(to, one->name);
         }
     }
     return err;
@@ -146,7 +139,7 @@ int dkv_redis_question_for_readers(const dkv_redis_sentinel *sentinel, dkv_buf *
     for (size_t i = n < DKV_REDIS_READERS_TOLD ? n : DKV_REDIS_READERS_TOLD; !err && i--;) {
         uint8_t reader[8];
         dkv_put_le64(reader, sentinel->readers[i]);
-        err = add_name(to, (dkv_slice){reader, sizeof reader});
+        err = dkv_redis_add_name(to, (dkv_slice){reader, sizeof reader});
     }
     return err;
 }
@@ -177,7 +170,7 @@ static bool ask(session *s, topic about, dkv_channel_kind kind, dkv_args names) 
         dkv_slice name = names.at[i];
         if (name.len > DKV_CHANNEL_MAX)
             name.len = DKV_CHANNEL_MAX + 1; /* still longer than any channel */
-        dkv_redis_check(s, add_name(&question, name));
+        dkv_redis_check(s, dkv_redis_add_name(&question, name));
     }
     dkv_publication asked = {.payload = dkv_buf_slice(&question), .kind = DKV_PUBLICATION_ASKS};
     if (!s->redis->is_standalone) {
@@ -192,10 +185,6 @@ static bool ask(session *s, topic about, dkv_channel_kind kind, dkv_args names) 
     }
     dkv_buf_free(&question);
     return !self->is_asking;
-}
-
-bool dkv_redis_ask_for_clients(session *s, dkv_args names) {
-    return ask(s, CLIENTS, DKV_CHANNEL, names);
 }
 
 /* ---- the command ---- */
