@@ -3,7 +3,7 @@
 import contextlib
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +12,7 @@ import click
 import dkv
 from dkv import tls
 from dkv._cluster import authority, backup_service, record, visits
-from dkv._cluster.site import description_in
+from dkv._cluster.site import description_in, members_in
 from dkv._commands import directory_option, given_directory
 from dkv.cli.backup import _period
 from dkv.cli.common import interrupt_on_signals, tell
@@ -218,16 +218,27 @@ def _opened(
             f"the cluster in {directory} runs on {' '.join(sorted({*present.values()}))}: name "
             "these machines or none. To change them, use `dkv machine add`, `remove` or `replace`"
         )
-    placed = {machine: described["nodes"][id].get("zone", "") for id, machine in present.items()}
-    if zones and placed != dict(zip(machines, named, strict=True)):
+    if options["replication"] not in (None, described["replication"]):
+        raise PreconditionError("to change the number of copies, use `dkv plan replication`")
+    wanted = dict(zip(machines, named, strict=True)) if zones else {}
+    if present and phase != "ready":
+        _check_zones(members_in(described["nodes"]), present, wanted)
+        return Cluster(directory=directory, **options)
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(Cluster.attach(directory, ssh_config=options["ssh_config"]))
+        _check_zones(cluster.ring.members, present, wanted)  # the directory misses `dkv plan zone`
+        stack.pop_all()
+    return cluster
+
+
+def _check_zones(
+    members: Iterable[dkv.Member], machines: Mapping[str, str], wanted: Mapping[str, str]
+) -> None:
+    """`machines` has the machine of each node, and `wanted` the zones of machines."""
+    if any(one.zone != wanted.get(machines.get(one.id, ""), one.zone) for one in members):
         raise PreconditionError(
             "the machines have other zones: to change them, use `dkv plan zone`"
         )
-    if options["replication"] not in (None, described["replication"]):
-        raise PreconditionError("to change the number of copies, use `dkv plan replication`")
-    if present and phase != "ready":
-        return Cluster(directory=directory, **options)
-    return Cluster.attach(directory, ssh_config=options["ssh_config"])
 
 
 def _program(cluster: Cluster, given: str | None) -> tuple[Path, Path | None]:
