@@ -51,6 +51,9 @@ substitute: "Callable[[], Cluster | None] | None" = None
 is_in_world: Callable[[], bool] = bool
 """Whether the calling thread runs in a simulated world. dkv/sim/_guests.py replaces this."""
 
+FROM_WORLD = "DKV_FROM_WORLD"
+"""This variable is in the environment of the processes that a simulated program has started."""
+
 _followers: dict[int, "weakref.ref[Follower]"] = {}
 
 

@@ -107,6 +107,11 @@ class OnDemand:
         complete(finishing(connect, end))
 
     def _open(self, target: Target, settings: Settings, stage: _redirect.Stage | None) -> None:
+        if _redirect.FROM_WORLD in os.environ:  # a program would retry after a dkv.Error
+            raise RuntimeError(
+                "a program in a simulated world has started this process, so it must not use a "
+                "real cluster: use world.spawn instead of another process"
+            )
         seeds, files, login, database = target
         native = _gevent.connect(seeds, milliseconds(self._timeout), 0, files, login, database)
         name, _, _, members, *_, cluster_id = native.map()

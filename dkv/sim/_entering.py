@@ -7,9 +7,9 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from dkv.sim import _imported_names
+from dkv.sim import _fence, _imported_names
 from dkv.sim._calls import wrappers
-from dkv.sim._guests import against_pickling, guards
+from dkv.sim._guests import against_pickling
 from dkv.sim._patches import Patches
 from dkv.sim._substitutes import substitutes
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 WRAPPERS = Patches([*wrappers(), against_pickling()])
 """In effect while a world with clients exists."""
 
-SUBSTITUTES = Patches([*substitutes(), *guards()])
+SUBSTITUTES = Patches(substitutes())
 """In effect while a thread is inside a world."""
 
 
@@ -34,7 +34,7 @@ def entered(world: "World") -> Iterator[None]:
     guests = world._guests
     SUBSTITUTES.hold()
     try:
-        with world._scheduler.hosting():
+        with _fence.standing(), world._scheduler.hosting():
             try:
                 yield
             finally:

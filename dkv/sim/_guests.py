@@ -6,19 +6,18 @@ gets its former state back, with its real connections, when the host leaves the 
 
 import contextlib
 import functools
-import threading
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from dkv import _redirect
 from dkv._client import addresses, pickling
+from dkv._client.aio_link import Links
 from dkv._client.on_demand import OnDemand
 from dkv._client.routes import Routes
 from dkv.errors import InvalidArgumentError
 from dkv.sim._guest import Guest
 from dkv.sim._patches import Patch, for_actors
-from dkv.sim._scheduler import Actor, Scheduler, here
-from dkv.sim._threads import strangers
+from dkv.sim._scheduler import Actor, here, refuse_stranger
 
 if TYPE_CHECKING:
     from dkv.sim.world import World
@@ -101,10 +100,7 @@ def _take_in(client: Any) -> bool:
             world = actor.world()
             world._guests.move_in(world, client)
         return True
-    started_in = strangers.get(threading.current_thread())
-    scheduler: Scheduler | None = started_in() if started_in else None
-    if scheduler and scheduler.has_host:
-        raise scheduler.refuse_thread()
+    refuse_stranger()
     return False
 
 
@@ -147,6 +143,15 @@ def guards() -> Iterator[Patch]:
     def connecting(real: Any) -> Any:
         return lambda client: _take_in(client) or real(client)
 
+    def linking(real: Any) -> Any:
+        """A link that is attached to its loop needs none of the guarded attributes."""
+
+        def current(links: Links) -> Any:
+            refuse_stranger()
+            return real(links)
+
+        return current
+
     def take_world(actor: Actor, real: Any, seeds: Any, *rest: Any) -> Any:
         """`connect` takes the running world, as it takes a `Cluster`."""
         return real("simulated:1" if seeds is actor.world() else seeds, *rest)
@@ -155,4 +160,5 @@ def guards() -> Iterator[Patch]:
     for name in ("_native", "_port", "_channels"):
         yield OnDemand, name, functools.partial(_Guarded, name)
     yield OnDemand, "_try_connecting", connecting
+    yield Links, "current", linking
     yield _redirect, "is_in_world", lambda _: lambda: here.actor is not None

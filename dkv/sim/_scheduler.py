@@ -16,7 +16,8 @@ import random
 import threading
 import weakref
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dkv.sim import _watchdog
 
@@ -36,6 +37,11 @@ GLANCES_MAX = 2_000_000
 
 ENDING_S = 1.0
 """The real time that an actor gets to give way, or to end."""
+
+_NO_THREADS = (
+    "a simulated world cannot run a plain thread or another process: inside `with world:`, "
+    "use world.spawn, a ThreadPoolExecutor or asyncio"
+)
 
 _join = threading.Thread.join
 
@@ -80,6 +86,33 @@ class _Here(threading.local):
 
 here = _Here()
 """`here.actor` is the calling thread, if that is an actor."""
+
+
+class Source(NamedTuple):
+    """The program for which some code works.
+
+    The threads that it starts inherit this, and so does the work that it gives to the event loop of
+    an older thread, because asyncio and anyio pass the context on.
+    """
+
+    scheduler: "weakref.ref[Scheduler]"
+    host: threading.Thread
+
+
+source: ContextVar[Source | None] = ContextVar("dkv.sim", default=None)
+
+
+def stranger() -> Source | None:
+    """The program for which the caller works without being an actor, even if that has ended."""
+    found = None if here.actor else source.get()
+    return found if found and found.host is not threading.current_thread() else None
+
+
+def refuse_stranger() -> None:
+    """Raises an error for such a caller, and makes its run fail."""
+    if found := stranger():
+        scheduler = found.scheduler()
+        raise scheduler.refuse_thread() if scheduler else RuntimeError(_NO_THREADS)
 
 
 class Scheduler:
@@ -157,10 +190,7 @@ class Scheduler:
 
     def refuse_thread(self) -> RuntimeError:
         """The error for a thread that is no actor."""
-        error = RuntimeError(
-            "a simulated world cannot run a plain thread or another process: inside `with world:`, "
-            "use world.spawn, a ThreadPoolExecutor or asyncio"
-        )
+        error = RuntimeError(_NO_THREADS)
         self.refusal = self.refusal or error
         return error
 
@@ -170,12 +200,13 @@ class Scheduler:
         is_owner = threading.current_thread() is self.owner and os.getpid() == self._pid
         if self.has_host or not is_owner:
             raise self.refuse_thread()
-        host, outer = Actor(self, self.owner, "program"), here.actor
+        host, outer, outer_source = Actor(self, self.owner, "program"), here.actor, source.get()
         self.failure, self._is_blocked = None, False
         self.limit_ns = self.now_ns + LIMIT_S * NS
         try:
             self.actors.insert(0, host)
             here.actor = self._running = host
+            source.set(Source(weakref.ref(self), self.owner))
             yield
         except Ended:
             if not self.failure:
@@ -186,6 +217,7 @@ class Scheduler:
                 raise self.failure
         finally:
             here.actor, self._running = outer, None
+            source.set(outer_source)
             self.actors.remove(host)
 
     # ---- waiting ----
@@ -306,6 +338,7 @@ class Scheduler:
 
         def act() -> None:
             here.actor, actor.cpu_clock = actor, _watchdog.cpu_clock()
+            source.set(Source(weakref.ref(self), self.owner))
             with contextlib.suppress(Ended):
                 try:
                     self._park(actor, None)

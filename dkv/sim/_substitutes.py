@@ -1,15 +1,14 @@
-"""What an actor gets in the place of the real clocks, random numbers, threads and sockets."""
+"""What an actor gets in the place of the real clocks, random numbers and waits."""
 
 import asyncio
 import importlib
 import os
 import queue
 import random
-import socket
 import threading
 import time
 from collections.abc import Iterator
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from dkv._client.drivers import Driver
@@ -102,7 +101,6 @@ def _waits() -> Iterator[Patch]:
     yield asyncio.BaseEventLoop, "time", for_actors(real_time)
     for name in ("run_forever", "run_in_executor"):
         yield asyncio.BaseEventLoop, name, for_actors(if_simulated)
-    yield threading.Thread, "start", for_actors(_threads.start_thread)
     yield threading.Thread, "join", for_actors(_threads.join_thread)
     yield threading.Condition, "wait", for_actors(_threads.wait_condition)
     yield ThreadPoolExecutor, "submit", for_actors(_threads.submit)
@@ -111,22 +109,6 @@ def _waits() -> Iterator[Patch]:
     yield Driver, "ready", for_actors(ready)
 
 
-def _refusals() -> Iterator[Patch]:
-    def connect(_: Actor, real: Any, own: socket.socket, address: Any) -> Any:
-        """A datagram needs no answer. A socket that is left open would cause a warning."""
-        if own.type != socket.SOCK_DGRAM:
-            own.close()
-            refuse_network()
-        return real(own, address)
-
-    yield socket.socket, "connect", for_actors(connect)
-    yield socket.socket, "connect_ex", for_actors(connect)
-    yield socket.socket, "accept", for_actors(refuse_network)
-    yield socket, "create_connection", for_actors(refuse_network)
-    yield ProcessPoolExecutor, "submit", for_actors(refuse_network)
-    yield os, "fork", for_actors(refuse_network)
-
-
 def substitutes() -> list[Patch]:
     """All of them."""
-    return [*_clocks(), *_randomness(), *_waits(), *_refusals()]
+    return [*_clocks(), *_randomness(), *_waits()]

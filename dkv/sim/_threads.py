@@ -20,14 +20,14 @@ PATIENCE_S = 2.0
 """The real time for which the only actor waits for a plain thread."""
 
 _WAITING = ("threading", "queue", "concurrent")
-_TOOLS = ("ipykernel", "IPython", "debugpy", "pydevd", "_pydevd_bundle", "_pydev_bundle")
+TOOLS = ("ipykernel", "IPython", "debugpy", "pydevd", "_pydevd_bundle", "_pydev_bundle")
 """These wait for threads of their own, for example to print."""
 
 _start = threading.Thread.start
 
 strangers: "weakref.WeakKeyDictionary[threading.Thread, weakref.ref[Scheduler]]"
 strangers = weakref.WeakKeyDictionary()
-"""The plain threads that actors have started."""
+"""The plain threads that programs have started."""
 
 
 @contextlib.contextmanager
@@ -40,9 +40,9 @@ def outside() -> Iterator[None]:
         here.actor = actor
 
 
-def _caller() -> str:
+def caller(depth: int = 3) -> str:
     """The package that has called a substitute, perhaps through a queue or the like."""
-    frame: Any = sys._getframe(3)
+    frame: Any = sys._getframe(depth)
     while (name := str(frame.f_globals.get("__name__")).split(".")[0]) in _WAITING and frame.f_back:
         frame = frame.f_back
     return name
@@ -54,16 +54,6 @@ def start_actor(scheduler: Scheduler, name: str, function: Callable[[], object])
     scheduler.adopt(thread)
     with outside():
         _start(thread)
-
-
-def start_thread(actor: Actor, real: Any, thread: threading.Thread) -> None:
-    """The client's own threads, such as the one that renews a lock, become actors."""
-    if _caller() == "dkv":
-        actor.scheduler.adopt(thread)
-    else:
-        strangers[thread] = weakref.ref(actor.scheduler)
-    with outside():
-        real(thread)
 
 
 def join_thread(actor: Actor, real: Any, thread: Any, timeout: float | None = None) -> None:
@@ -85,7 +75,7 @@ def _may_wait_for_thread(scheduler: Scheduler, timeout: float | None) -> bool:
 
 def wait_condition(actor: Actor, real: Any, condition: Any, timeout: float | None = None) -> bool:
     """See `threading.Condition.wait`."""
-    if _caller() in _TOOLS or not condition._is_owned():
+    if caller() in TOOLS or not condition._is_owned():
         return bool(real(condition, timeout))
     waiter = threading.Lock()
     waiter.acquire()

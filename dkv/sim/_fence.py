@@ -1,0 +1,151 @@
+"""Keeps a program, and all that it starts, away from real clusters and other real services.
+
+A *stranger* is code that works for a program but is no actor; see `Source`. The fence stands while
+a thread is inside a world, and until the last plain thread of a program has ended.
+"""
+
+import contextlib
+import functools
+import multiprocessing.pool
+import os
+import socket
+import ssl
+import subprocess
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor, ProcessPoolExecutor
+from multiprocessing.process import BaseProcess
+from typing import Any
+
+from dkv import _redirect
+from dkv.sim import _threads
+from dkv.sim._guests import guards
+from dkv.sim._loop import refuse_network
+from dkv.sim._patches import Patch, Patches
+from dkv.sim._scheduler import here, refuse_stranger, source, stranger
+
+
+def _for_programs(fenced: Callable[..., Any]) -> Callable[[Any], Any]:
+    """Actors and strangers call `fenced`, which first gets the original."""
+
+    def make(real: Any) -> Any:
+        @functools.wraps(real)
+        def either(*arguments: Any, **options: Any) -> Any:
+            if (here.actor or stranger()) and _threads.caller(2) not in _threads.TOOLS:
+                return fenced(real, *arguments, **options)
+            return real(*arguments, **options)
+
+        return either
+
+    return make
+
+
+def _refuse(*_: object, **__: object) -> None:
+    refuse_stranger()
+    refuse_network()
+
+
+def _start_thread(real: Any, thread: threading.Thread) -> None:
+    """The client's own threads, such as the one that renews a lock, become actors."""
+    if here.actor and _threads.caller() == "dkv":
+        here.actor.scheduler.adopt(thread)
+        with _threads.outside():
+            real(thread)
+        return
+    inherited, run, fence = source.get(), thread.run, contextlib.ExitStack()
+
+    def run_fenced() -> None:
+        with fence:
+            source.set(inherited)
+            run()
+
+    fence.enter_context(standing())
+    thread.run = run_fenced  # type: ignore[method-assign]
+    fence.callback(vars(thread).pop, "run", None)
+    if inherited:
+        _threads.strangers[thread] = inherited.scheduler
+    try:
+        with _threads.outside():
+            real(thread)
+    except Exception:
+        fence.close()
+        raise
+
+
+def _sockets() -> Iterator[Patch]:
+    def connect(real: Any, own: socket.socket, address: Any) -> Any:
+        """A datagram needs no answer. A socket that is left open would cause a warning."""
+        if own.type != socket.SOCK_DGRAM:
+            own.close()
+            _refuse()
+        return real(own, address)
+
+    def send(real: Any, own: socket.socket, *arguments: Any, **options: Any) -> Any:
+        """For connections from before the world. An event loop wakes itself by a Unix socket."""
+        if own.type != socket.SOCK_DGRAM and own.family != socket.AF_UNIX:
+            _refuse()
+        return real(own, *arguments, **options)
+
+    for name in ("connect", "connect_ex"):
+        yield socket.socket, name, _for_programs(connect)
+    for name in ("send", "sendall", "sendmsg"):
+        yield socket.socket, name, _for_programs(send)
+    yield ssl.SSLSocket, "send", _for_programs(send)
+    yield socket.socket, "accept", _for_programs(_refuse)
+    yield socket, "create_connection", _for_programs(_refuse)
+
+
+def _processes() -> Iterator[Patch]:
+    """Other programs may run, but their clients find a variable that forbids them to connect."""
+
+    def barred(environment: Any) -> dict[Any, Any]:
+        return {**(os.environ if environment is None else environment), _redirect.FROM_WORLD: "1"}
+
+    def popen(real: Any, *arguments: Any, env: Any = None, **options: Any) -> None:
+        real(*arguments, env=barred(env), **options)
+
+    def spawn(real: Any, path: Any, words: Any, env: Any, /, **options: Any) -> Any:
+        return real(path, words, barred(env), **options)
+
+    def system(real: Any, command: Any) -> Any:
+        return real(f"export {_redirect.FROM_WORLD}=1\n{os.fsdecode(command)}")
+
+    def give_task(real: Any, pool: Any) -> None:
+        if not isinstance(pool, multiprocessing.pool.ThreadPool):
+            _refuse()
+        real(pool)
+
+    yield subprocess.Popen, "__init__", _for_programs(popen)
+    yield os, "posix_spawn", _for_programs(spawn)
+    yield os, "posix_spawnp", _for_programs(spawn)
+    yield os, "system", _for_programs(system)
+    yield os, "fork", _for_programs(_refuse)
+    yield BaseProcess, "start", _for_programs(_refuse)
+    yield multiprocessing.pool.Pool, "_check_running", _for_programs(give_task)
+
+
+_FENCE = Patches(
+    [
+        (threading.Thread, "start", _for_programs(_start_thread)),
+        *_sockets(),
+        *_processes(),
+        *guards(),
+    ]
+)
+
+
+@functools.cache
+def _against_pool(kind: type) -> Patches:
+    return Patches([(kind, "submit", _for_programs(_refuse))])
+
+
+@contextlib.contextmanager
+def standing() -> Iterator[None]:
+    """Holds the fence. joblib has its own copy of `ProcessPoolExecutor`, and reuses its workers."""
+    name = ProcessPoolExecutor.__name__
+    pools = [kind for kind in Executor.__subclasses__() if kind.__name__ == name]
+    with contextlib.ExitStack() as held:
+        for patches in _FENCE, *map(_against_pool, pools):
+            patches.hold()
+            held.callback(patches.release)
+        yield
