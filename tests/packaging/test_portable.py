@@ -10,8 +10,8 @@ import zipfile
 import portable_site
 import pytest
 import redis
+from bills import versions_in
 from processes import PATIENCE_S, free_ports, killing_after_request, wait_for_unread
-from test_sbom import versions_in
 
 import dkv
 import support
