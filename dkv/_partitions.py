@@ -8,18 +8,16 @@ from dkv.errors import InvalidArgumentError
 
 _Member = TypeVar("_Member")
 
+TOO_FEW_GROUPS = "a partition needs two groups or more, because nodes in no group reach all others"
+
 
 def check_groups(groups: Sequence[object]) -> None:
-    """Refuses a single group, and a member in the place of a group."""
+    """Refuses a member in the place of a group."""
     for group in groups:
         if isinstance(group, str):
             raise InvalidArgumentError(f"a group is a set or a list of nodes: {{{group!r}}}")
         if hasattr(group, "increment") or not isinstance(group, Iterable):
             raise InvalidArgumentError("a group is a set or a list, even of one client: {client}")
-    if len(groups) < 2:
-        raise InvalidArgumentError(
-            "a partition needs two groups or more, because nodes in no group reach all others"
-        )
 
 
 def cut_paths(

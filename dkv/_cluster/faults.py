@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from dkv._cluster.client_faults import CUT, DEAF, ClientFaults, blocking_client
-from dkv._partitions import check_groups, cut_paths, partition_name
+from dkv._partitions import TOO_FEW_GROUPS, check_groups, cut_paths, partition_name
 from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnavailableError
 
@@ -83,6 +83,8 @@ class Faults:
         ...     cluster.heal()
         """
         check_groups(groups)
+        if len(groups) < 2:
+            raise InvalidArgumentError(TOO_FEW_GROUPS)
         listed = [sorted(map(self._name_of, group)) for group in groups]
         changes: defaultdict[str, dict[str, str | None]] = defaultdict(dict)
         for a, b in cut_paths(listed, one_way):

@@ -195,6 +195,13 @@ def test_a_partition_refuses_strangers():
             world.partition({"n1"}, {member})
 
 
+def test_a_partition_of_one_group_warns_and_cuts_nothing():
+    world = new_world()
+    with pytest.warns(Warning, match="two groups"):
+        world.partition({"n1"})
+    world.put("key", "value", write="all")
+
+
 def test_closing_ends_the_calls_of_other_actors():
     with new_world() as world:
         client = world.client()
