@@ -225,6 +225,8 @@ class Programs:
 def run_to_end(function: Callable[[], Any]) -> Any:
     """The result of a function, or of a coroutine function in a new event loop."""
     result = function()
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError("a world cannot run a generator function: remove its `yield`")
     if inspect.iscoroutine(result):
         import asyncio
 

@@ -222,3 +222,15 @@ def test_the_printed_command_replays_the_failure(tmp_path):
     (command,) = re.findall("replay it with: (.*)", run("pytest --strict-markers"))
     assert command == "DKV_SEED=5 pytest 'test_user.py::test_it[a b]'"
     assert set(re.findall(r"^ran (\d+)", run(command), re.MULTILINE)) == {"5"}
+
+
+def test_a_generator_function_does_not_pass_without_running():
+    def generator(world):
+        yield
+
+    async def async_generator(world):
+        yield
+
+    for program in generator, async_generator:
+        (run,) = explore(program, 1)
+        assert "generator function" in str(run.error)
