@@ -5,6 +5,7 @@ drops what the type does not cover, such as the fields of a subclass. So each va
 before it is stored.
 """
 
+import contextlib
 import dataclasses
 import datetime
 import typing
@@ -27,6 +28,8 @@ class TypedJson:
         except ImportError as error:
             raise ImportError("storing by type needs Pydantic: pip install 'dkv[types]'") from error
         self._kind, self._model = kind, pydantic.BaseModel
+        self._undefined = pydantic.PydanticUserError
+        _mend_dataclasses(kind, {})
         try:
             self._adapter = pydantic.TypeAdapter[Any](kind)
         except pydantic.PydanticUserError as error:
@@ -41,6 +44,8 @@ class TypedJson:
         try:
             stored = self._adapter.dump_json(item, by_alias=False, round_trip=True, warnings=False)
             read = self.loads(stored)
+        except self._undefined as error:
+            raise self._unknown_names() from error
         except ValueError as error:
             raise TypeError(f"{problem}: {error}") from error
         if not self._is_same(item, read):
@@ -51,7 +56,17 @@ class TypedJson:
 
     def loads(self, stored: bytes, /) -> Any:
         """Raises `ValueError` if the bytes do not fit the type."""
-        return self._adapter.validate_json(stored, by_alias=False, by_name=True)
+        try:
+            return self._adapter.validate_json(stored, by_alias=False, by_name=True)
+        except self._undefined as error:
+            raise self._unknown_names() from error
+
+    def _unknown_names(self) -> TypeError:
+        """A pool of workers could not return Pydantic's own error."""
+        return TypeError(
+            f"the annotations of {self._kind!r} name a type that is not defined in this process: "
+            "define both at the top level of a module that it can import"
+        )
 
     def _is_same(self, item: Any, read: Any) -> bool:
         """`==` is too strict: classes may lack it, and it denies that a time with a zone equals
@@ -65,6 +80,25 @@ class TypedJson:
         if isinstance(item, list | tuple) and isinstance(read, list | tuple):
             return len(item) == len(read) and all(map(self._is_same, item, read))
         return bool(item == read)
+
+
+def _mend_dataclasses(kind: Any, seen: dict[int, Any]) -> None:
+    """cloudpickle carries a script's dataclass to a worker, and back, with a copy of
+    `dataclasses.MISSING`. Pydantic would take that copy for a default."""
+    if id(kind) in seen:
+        return
+    seen[id(kind)] = kind
+    parts = [typing.get_origin(kind), *typing.get_args(kind)]
+    if isinstance(kind, type):
+        with contextlib.suppress(NameError, TypeError):  # Pydantic reports these
+            parts += typing.get_type_hints(kind).values()
+        for field in getattr(kind, "__dataclass_fields__", {}).values():
+            parts.append(field.type)
+            for name in ("default", "default_factory", "kw_only"):
+                if isinstance(getattr(field, name), type(dataclasses.MISSING)):
+                    setattr(field, name, dataclasses.MISSING)
+    for part in parts:
+        _mend_dataclasses(part, seen)
 
 
 def _fields(item: Any) -> dict[str, Any]:

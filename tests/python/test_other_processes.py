@@ -303,3 +303,48 @@ def test_a_script_shares_its_client_and_its_memoized_function(cluster3, kind):
     done = run_python(SCRIPT, seeds, kind, str(Path(pools.__file__).parent))
     expected = "[('2', 4), ('3', 9)] 9 16 3\n9 4\n"
     assert (done.returncode, done.stdout) == (0, expected), done.stderr
+
+
+TYPED_SCRIPT = """
+import dataclasses, datetime, sys
+_, SEEDS, TESTS = sys.argv
+sys.path.append(TESTS)
+import dkv, pools
+
+@dataclasses.dataclass
+class Night:
+    day: datetime.date
+
+@dataclasses.dataclass
+class Booking:
+    nights: list[Night]
+    guests: int = 1
+
+@dataclasses.dataclass
+class Vague:
+    night: "Night"
+
+client = dkv.connect(SEEDS, timeout=60)
+
+@client.memoize()
+def book(day) -> Booking:
+    return Booking([Night(datetime.date(2030, 1, day))])
+
+with pools.pool("loky") as run:
+    assert run(book, 1) == book(1) == Booking([Night(datetime.date(2030, 1, 1))])
+    client.mapping("typed:", codec=Booking)["a"] = book(2)
+    assert run(client.mapping("typed:", codec=Booking).get, "a") == book(2)
+
+with pools.pool("loky") as run:
+    try:
+        run(client.mapping("typed:", codec=Vague).get, "a")
+    except Exception as error:
+        print(error)
+"""
+
+
+@pytest.mark.slow
+def test_the_dataclasses_of_a_script_guide_its_workers(cluster3):
+    done = run_python(TYPED_SCRIPT, cluster3.address("n1"), str(Path(pools.__file__).parent))
+    assert done.returncode == 0, done.stderr
+    assert "name a type that is not defined in this process" in done.stdout
