@@ -71,6 +71,36 @@ def test_an_id_names_no_other_connection_on_any_node_or_after_a_restart():
 
 
 @pytest.mark.slow
+def test_a_hung_member_is_left_out_until_it_answers_again():
+    with dkv.Cluster(3, standalone=True) as cluster, named_clients(cluster) as (first, _, _):
+        cluster.pause("n3")
+        wait_until(lambda: names(first) == ["n1", "n2"], "the hung node is left out")
+        cluster.resume("n3")
+        wait_until(lambda: names(first) == ["n1", "n2", "n3"], "all nodes are listed")
+
+
+@pytest.mark.slow
+def test_a_node_without_its_peers_lists_its_own_clients():
+    with dkv.Cluster(3, standalone=True) as cluster:
+        cluster.kill("n2")
+        cluster.kill("n3")
+        with connect(cluster, "n1", client_name="alone") as client:
+            assert names(client) == ["alone"]
+
+
+@pytest.mark.slow
+def test_below_feature_level_7_a_node_lists_its_own_clients(tmp_path, lower_to_level_3):
+    with dkv.Cluster(3, standalone=True, directory=tmp_path) as cluster:
+        lower_to_level_3(cluster)
+        with named_clients(cluster) as clients:
+            assert [names(client) for client in clients] == [["n1"], ["n2"], ["n3"]]
+            assert names(clients[0], client_id=[str(clients[1].client_id())]) == []
+            with cluster.client(timeout=PATIENCE_S) as admin:
+                dkv.upgrade.finish(admin)
+            wait_until(lambda: names(clients[0]) == ["n1", "n2", "n3"], "all nodes are listed")
+
+
+@pytest.mark.slow
 def test_a_user_sees_only_its_own_connections_on_other_nodes():
     with (
         dkv.Cluster(2, standalone=True, users=USERS, listen={"plain_tls": False}) as cluster,
