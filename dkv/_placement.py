@@ -56,9 +56,15 @@ def by_seniority(ring: Ring) -> list[str]:
     return [node for team in teams for node in team]
 
 
+def without_zones(members: Collection[Member]) -> list[str]:
+    """The ids of the members without a zone, if others have one."""
+    lacking = [one.id for one in members if not one.zone]
+    return lacking if len(lacking) < len(members) else []
+
+
 def lack_of_zones(members: Collection[Member]) -> Iterator[str]:
     """A sentence, if only some of the members have a zone."""
-    if (lacking := [one.id for one in members if not one.zone]) and len(lacking) < len(members):
+    if lacking := without_zones(members):
         yield (
             f"Other nodes have zones, but not {', '.join(lacking)}, so two copies of a key may "
             "end up in one zone. Name the zone of each new node, or set it with `dkv plan zone`."

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from dkv import _teams, upgrade
 from dkv._admin import backup_watch
 from dkv._admin.examination import Examination, expiries
+from dkv._placement import without_zones
 from dkv._views import differences, trouble
 from dkv._views.display import REGISTRY_TROUBLES, duration, listed, percent
 from dkv._views.report import printable
@@ -260,7 +261,7 @@ def _vital(ring: Ring, places: Iterable[tuple[str, str]]) -> Iterator[tuple[str,
 
 
 def _missing_zones(ring: Ring, fixes: Fixes) -> Findings:
-    if (at := [one.id for one in ring.members if not one.zone]) and len(at) < len(ring.members):
+    if at := without_zones(ring.members):
         message = f"other nodes have zones, but not {listed(at)}. "
         message += "Two copies of a key may be in one zone."
         plan = "plan zone " + " ".join(f"{node}=ZONE" for node in at)

@@ -14,6 +14,7 @@ from dkv import tls
 from dkv._cluster import authority, backup_service, record, visits
 from dkv._cluster.site import description_in, members_in
 from dkv._commands import directory_option, given_directory
+from dkv._placement import lack_of_zones
 from dkv.cli.backup import _period
 from dkv.cli.common import interrupt_on_signals, tell
 from dkv.cli.up import print_nodes, ssh_config_option, warnings_as_messages
@@ -205,6 +206,8 @@ def _opened(
         raise click.UsageError("--zones needs one zone for each MACHINE.")
     if machines and phase == "copying":
         nodes = [dkv.Member(f"n{i}", zone=zone) for i, zone in enumerate(named, 1)]
+        for sentence in lack_of_zones(nodes):
+            tell(sentence)
         name = re.sub("[^A-Za-z0-9._-]", "-", Path(directory).resolve().name)[:64]
         options = options | {"name": name, "systemd": True, "standalone": True}
         # The servers of earlier releases would reject the configuration key.

@@ -89,9 +89,9 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
     continuous backup. `dkv doctor` checks more, and says how to fix what it finds.
 
     \b
-    --json prints {"nodes": {"n1": {...}, ...}, "change": ..., "teams": [["n1", ...], ...]}.
-    `change` describes the change of the cluster that is running, or is null. `teams` is empty in a
-    cluster without teams. The fields of each node:
+    --json prints {"nodes": {"n1": {...}, ...}, "change": ..., "teams": [["n1", ...], ...],
+    "zones": {"n1": "a", ...}}. `change` describes the change of the cluster that is running, or is
+    null. `teams` and `zones` are empty in a cluster without them. The fields of each node:
       answers              false: no answer in time; the other fields are missing
       cluster, node_id     names of the cluster and of the node
       cluster_id           tells clusters with the same name apart
@@ -115,7 +115,8 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
         backups = [] if as_json else backup_watch.sentences(client, answers)
     if as_json:
         nodes = {node: {"answers": bool(one), **(one or {})} for node, one in answers.items()}
-        report = {"nodes": nodes, "change": change, "teams": answers.teams}
+        zones = {member.id: member.zone for member in ring.members if member.zone}
+        report = {"nodes": nodes, "change": change, "teams": answers.teams, "zones": zones}
         click.echo(json.dumps(report, indent=2, default=asdict))
     else:
         if change:

@@ -306,6 +306,7 @@ def upgrade_from(network, tree):
     [
         ("deploy prod", 5, "no cluster in"),
         ("deploy prod db1 db2 --zones a", 2, "one zone for each"),
+        ("deploy prod db1 db2 --zones a, --wheel empty.whl", 2, "zones, but not n2"),
         ("deploy prod db1 db1", 2, "named twice"),
         ("deploy db1 db2 db3", 2, "looks like a machine"),
         ("deploy prod db1 --wheel empty.whl", 2, "contains no dkv-node"),

@@ -1,5 +1,6 @@
 """A node without a zone does not slip into a cluster with zones, and zones can be corrected."""
 
+import json
 import re
 
 import pytest
@@ -48,6 +49,8 @@ def test_a_terminal_asks_for_the_zone(cluster, monkeypatch, words, answer, expec
 def test_lists_show_zones(cluster):
     for line in ("status", "ring"):
         assert re.findall(r"n\d 1 ([abc]) ", command(cluster, line)[1]) == [*"abc"]
+    report = json.loads(command(cluster, "status", "--json")[1])
+    assert report["zones"] == {"n1": "a", "n2": "b", "n3": "c"}
 
 
 @pytest.mark.parametrize(
