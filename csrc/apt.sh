@@ -10,6 +10,10 @@ list=$(dirname "$0")/apt-packages.txt
 action=$1
 shift
 
+python_version() {
+    /usr/bin/python3 -c 'import sysconfig; print(sysconfig.get_python_version())'
+}
+
 missing() {
     command -v dpkg-query >/dev/null || return 0
     # A package also counts if another one provides it: the nodejs of NodeSource contains npm, and
@@ -19,6 +23,7 @@ missing() {
     for set in "$@"; do
         awk -v set="$set" '$1 == set { print $2 }' "$list"
     done | while read -r name; do
+        case $name in *3.X*) name=${name%3.X*}$(python_version)${name#*3.X} ;; esac
         case $installed in *" $name "*) ;; *) echo "$name" ;; esac
     done
 }

@@ -89,12 +89,15 @@ GRPC_ARCHIVES = $(filter-out -ldl -lrt -latomic -lssl -lcrypto, \
 # Debian's pkg-config file names /usr/lib, although the archives are in a folder below it.
 ARCHIVE_DIR := $(if $(GRPC_LDFLAGS),$(GRPC_LIB), \
     $(dir $(shell $(CC) -print-file-name=libgrpc.a 2>/dev/null)))
-ifeq ($(words $(wildcard $(ARCHIVE_DIR)/libgrpc.a $(ARCHIVE_DIR)/libyaml.a)),2)
-NODE_LIBS = $(GRPC_LDFLAGS) -Wl,-Bstatic -Wl,--start-group $(GRPC_ARCHIVES) -lprotobuf-c -lyaml \
+STATIC_LIBS = $(GRPC_LDFLAGS) -Wl,-Bstatic -Wl,--start-group $(GRPC_ARCHIVES) -lprotobuf-c -lyaml \
     $(LUA_LIBS) -Wl,--end-group -lstdc++ -Wl,-Bdynamic -lssl -lcrypto -latomic -lpthread -lm
-else # most other systems have no archives
-NODE_LIBS = -lyaml $(NET_LIBS)
-endif
+# Most systems have no archives, and Debian 13's need libraries that pkg-config doesn't name. So a
+# small program tries them first. grpc_init refers to nearly all of gRPC.
+ARCHIVES_LINK = $(and $(wildcard $(ARCHIVE_DIR)/libgrpc.a),$(shell program=$$(mktemp) && \
+    echo 'void grpc_init(void); int main(void) { grpc_init(); }' | \
+    $(CC) $(LDFLAGS_ALL) -o "$$program" -x c - $(STATIC_LIBS) 2>/dev/null && echo yes; \
+    rm -f "$$program"))
+NODE_LIBS = $(if $(ARCHIVES_LINK),$(STATIC_LIBS),-lyaml $(NET_LIBS))
 
 # -isystem: our stricter warnings do not apply to Python.h.
 PY_INCLUDE = $(shell $(PYTHON) -c 'import sysconfig; print(sysconfig.get_path("include"))')
