@@ -206,10 +206,13 @@ static void cancelled_writes_leave_the_order(void) {
 /* The writes behind one that times out don't take another timeout each. */
 static void the_writes_of_a_key_fail_together(void) {
     begin();
+    prepare_one_key(1, 0); /* a new connection would be a sign of life (rule 9) */
+    start(1);
+    all_succeed(1);
     set_moods(SILENT);
     prepare_one_key(MANY, SHORT_MS);
     start(MANY);
-    CHECK(dkv_client_wait(client, ops, MANY, LONG_MS) && writes() <= 1);
+    CHECK(dkv_client_wait(client, ops, MANY, LONG_MS) && writes() <= 1 + 1);
     for (size_t i = 1; i < MANY; i++)
         CHECK(ops[i].err == DKV_ERR_BUSY && ops[i].outcome == DKV_OUTCOME_NOT_APPLIED);
     end();
