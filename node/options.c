@@ -78,6 +78,7 @@ static const char help[] =
     "    n2: {address: \"10.0.0.2:7001\"}\n"
     "    n3: {address: \"10.0.0.3:7001\"}\n"
     "                             # plain: \"10.0.0.1:8001\" also serves clients of Redis there\n"
+    "                             # token_name and token_indices choose a node's tokens\n"
     "\n"
     "Optional keys. The first four are unset by default; the others show their defaults:\n"
     "\n"
