@@ -126,7 +126,8 @@ def test_the_containerfile_has_known_steps_and_drops_root():
     assert {word for word, _ in steps} <= known | {"ENV", "ENTRYPOINT"}
     words = [word for word, _ in steps]
     assert words.index("USER") < words.index("ENTRYPOINT")
-    assert [rest for word, rest in steps if word == "USER"] == ["dkv"]
+    assert [rest for word, rest in steps if word == "USER"] == ["7001"]
+    assert any("useradd --uid 7001" in rest for _, rest in steps)
 
 
 def test_the_image_installs_the_wheel_of_its_processor_and_no_grpc(tmp_path):
