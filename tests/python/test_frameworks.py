@@ -156,7 +156,7 @@ import sys
 
 def test_without_the_fixtures_nothing_is_loaded():
     loaded = {name for name in sys.modules if name.startswith("dkv.")}
-    plugin = {"dkv._pytest_plugin", "dkv._redirect"}
+    plugin = {"dkv._pytest_plugin", "dkv._redirect", "dkv._workers"}
     assert loaded == plugin | {"dkv._version", "dkv.errors", "dkv.version"}
 
 %s
