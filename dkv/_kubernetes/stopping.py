@@ -11,6 +11,7 @@ Kubernetes sends SIGTERM when the hook returns. The first rule that fits applies
 4. Remove all surplus members in one plan, but never declare a node lost.
 
 Rule 1 needs proof. An API that refuses, or a name that doesn't resolve, may work again soon.
+Rule 4 needs the API only once, because Kubernetes doesn't renew the token of a deleted pod.
 """
 
 import contextlib
@@ -48,6 +49,7 @@ class _Hook:
         self._pod = pod
         self._silent_since: float | None = None
         self._warned = -math.inf
+        self._scale_down: StatefulSet | None = None  # the API's last answer, if the pod is surplus
 
     def attempt(self) -> str | None:
         """Returns the reason to wait, if there is one."""
@@ -61,9 +63,17 @@ class _Hook:
             # Deleting the namespace also deletes the account with which this pod could ask.
             if error.status in REFUSALS and network.service_is_gone():
                 return None
-            raise
+            if not self._scale_down:
+                raise
+            reason = self._ask_nodes(self._scale_down, [])
+            return reason and f"{error}; {reason}"
         if terminating.get(pod.name) not in (None, wanted.uid):
             return None  # the release was uninstalled, and installed again
+        self._scale_down = wanted if pod.is_surplus(pod.name, wanted.replicas) else None
+        return self._ask_nodes(wanted, list(terminating))
+
+    def _ask_nodes(self, wanted: StatefulSet, terminating: list[str]) -> str | None:
+        pod = self._pod
         try:
             client = pod.connect()
         except dkv.Error as error:
@@ -76,7 +86,7 @@ class _Hook:
                 return self._unless_silent("its node cannot be reached at its address")
             self._silent_since = None
             if pod.number < wanted.replicas:
-                return self._obstacle(answers, list(terminating))
+                return self._obstacle(answers, terminating)
             if pod.number < FOUNDERS:
                 return self._stuck(wanted, f"the cluster needs {FOUNDERS} replicas, or 0")
             return self._remove_surplus(client, wanted, answers)

@@ -3,6 +3,7 @@
 import socket
 
 import pytest
+from fake_kubernetes import has_all_values
 
 from dkv._kubernetes import network, stopping
 from dkv._kubernetes.api import ApiError
@@ -41,6 +42,20 @@ def test_a_hook_waits_through_every_failure_of_the_api(pods):
     pods.api.error = None
     token.with_name("away").rename(token)
     hook.ends()
+
+
+@pytest.mark.slow
+def test_a_scale_down_goes_on_after_the_token_has_expired(pods):
+    pods.install(4)
+    pods.kill(1)
+    pods.api.replicas = 3
+    hook = pods.delete(3)
+    hook.waits("no answer from db-1")
+    pods.api.error = 401
+    hook.waits("the Kubernetes API replies 401 Unauthorized for statefulsets/db; no answer from")
+    pods.start(1)
+    hook.ends()
+    assert has_all_values(pods.await_members(3))
 
 
 def test_an_unexpected_error_does_not_end_a_hook(pods, monkeypatch):
