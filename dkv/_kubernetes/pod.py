@@ -11,6 +11,7 @@ from pathlib import Path
 import dkv
 from dkv._kubernetes.api import Api
 from dkv.errors import InvalidArgumentError
+from dkv.plan import Change
 
 FOUNDERS = 3
 """The first pods begin the cluster, and never leave it."""
@@ -26,12 +27,21 @@ def variable(name: str) -> str:
     return value
 
 
+def describe_change(change: Change) -> str:
+    """A phrase without counts, which would fill the log."""
+    text = f"a change is running (step {change.step} of 4)"
+    if change.waits_for:
+        text += f", and waits for {', '.join(change.waits_for)}"
+    for part, nodes in (("disk", change.full), ("index", change.index_full)):
+        if nodes:
+            text += f"; the {part} of {', '.join(nodes)} is full"
+    return text
+
+
 def running_change(client: dkv.Client) -> str | None:
-    """The reason to wait while keys move. It has no counts, which would fill the log."""
-    if not (change := client.change()):
-        return None
-    awaited = f", and waits for {', '.join(change.waits_for)}" if change.waits_for else ""
-    return f"a change is running (step {change.step} of 4){awaited}"
+    """The reason to wait while keys move."""
+    change = client.change()
+    return describe_change(change) if change else None
 
 
 @dataclass(frozen=True)

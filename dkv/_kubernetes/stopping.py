@@ -23,7 +23,7 @@ import dkv
 from dkv._admin import restart
 from dkv._kubernetes import network, planning
 from dkv._kubernetes.api import ApiError, StatefulSet
-from dkv._kubernetes.pod import FOUNDERS, POLL_S, Pod, running_change
+from dkv._kubernetes.pod import FOUNDERS, POLL_S, Pod, describe_change
 
 SETTLE_S = 2.0
 """The Service drops the pod meanwhile, and all deletions of the same second become visible."""
@@ -115,8 +115,10 @@ class _Hook:
         self, client: dkv.Client, wanted: StatefulSet, answers: restart.Answers
     ) -> str | None:
         pod = self._pod
-        if reason := running_change(client):
-            return reason if all(answers.values()) else self._stuck(wanted, reason)
+        if change := client.change():
+            reason = describe_change(change)
+            proceeds = all(answers.values()) and not (change.full or change.index_full)
+            return reason if proceeds else self._stuck(wanted, reason)
         if pod.name not in client.nodes:
             return None
         try:

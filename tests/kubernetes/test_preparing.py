@@ -4,6 +4,7 @@ import base64
 import json
 
 import pytest
+from processes import wait_until
 
 import dkv
 from dkv import tls
@@ -121,5 +122,13 @@ def test_keys_that_do_not_fit_fail_helm_and_give_kubectl_an_event(pods):
     job.ends(status=1)
     assert "cannot scale down to 3 replicas" in job.log and "limits.index_memory" in job.log
     pods.api.replicas = 3
-    pods.delete(5).waits("the change is refused")
+    (hook := pods.delete(5)).waits("the change is refused")
     assert "raise limits.index_memory" in pods.api.events[0]["message"]
+
+    # The room can also run out while the keys move.
+    hook.kill()
+    with pytest.raises(dkv.TimeoutError):
+        client.plan(remove=["db-3", "db-4", "db-5"]).apply(force=True, timeout=1)
+    wait_until(lambda: client.change().index_full, "an index is full")
+    pods.delete(4).await_log("; the index of db-")
+    assert "db-4 cannot leave" in (said := pods.api.events[-1]["message"]) and "is full" in said
