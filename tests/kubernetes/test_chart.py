@@ -164,6 +164,12 @@ def test_every_rendering_is_the_same(chart):
     assert chart.render(**EVERYTHING) == chart.render(**EVERYTHING)
 
 
+def test_argo_cd_neither_prunes_the_secret_nor_reports_it(chart):
+    notes = task_of(chart.render())["secret"]["metadata"]["annotations"]
+    options = [notes[f"argocd.argoproj.io/{kind}-options"] for kind in ("sync", "compare")]
+    assert options == ["Prune=false", "IgnoreExtraneous"]
+
+
 def test_the_job_may_touch_secrets_only_if_it_makes_one(chart):
     (rule,) = chart.render(**MOVED)["Role", "db-prepare"]["rules"]
     assert rule["resources"] == ["statefulsets"]

@@ -9,8 +9,10 @@
 {{- range $user, $_ := include "dkv.users" . | fromJson }}
 {{- $passwords = include "dkv.passwordKey" $user | append $passwords }}
 {{- end }}
-{{- /* The Secret was part of the release in 0.6.0, so Helm and Argo CD might delete it. */}}
+{{- /* The Secret was part of the release in 0.6.0, so Helm and Argo CD might delete it. Argo CD
+       would also call the application out of sync for as long as the Secret exists. */}}
 {{- $keep := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false" }}
+{{- $_ := set $keep "argocd.argoproj.io/compare-options" "IgnoreExtraneous" }}
 {{- $metadata := dict "labels" (include "dkv.labels" . | fromYaml) "annotations" $keep }}
 {{- $hosts := include "dkv.hosts" . | fromJsonArray }}
 {{- $_ := set $task "secret" (dict "metadata" $metadata "hosts" $hosts "passwords" $passwords) }}
