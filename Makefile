@@ -185,7 +185,7 @@ test-grpc: test-packages with-test
 test-kubernetes:
 	@tests/lab/lab.sh check
 	@csrc/apt.sh install build make test lab
-	@$(MAKE) --no-print-directory with-quick wheel DIST=build/lab/dist
+	@$(MAKE) --no-print-directory with-quick wheel DIST=$${LAB:-build/lab}/dist
 	@tests/lab/fetch.sh
 	@PYTHONPATH=tests:tests/releases $(PY) -c 'import test_upgrade as t; t.tree_of("0.5.0")'
 	@PYTHONPATH=tests:tests/releases $(PY) -c 'import test_upgrade as t; t.tree_of("0.6.0")'
