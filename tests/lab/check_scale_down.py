@@ -46,7 +46,8 @@ def test_helm_refuses_a_scale_down_that_cannot_work(kube):
         kube.await_ready(3)
         writer.finish()
 
-    kube("helm uninstall dkv --wait; kubectl delete serviceaccount dkv")  # as with a namespace
+    # If their namespace is deleted, the pods cannot ask the API any more.
+    kube("kubectl delete rolebinding dkv; helm uninstall dkv --wait")
     eventually(lambda: not kube.pods(), "all pods are gone")
 
 
@@ -60,6 +61,8 @@ def test_a_scale_down_outlasts_a_restart_of_the_api_server_and_an_outage_of_dns(
     await_hooks(kube, "no answer from dkv-1")
     advice = "no answer from dkv-1. Fix that, or scale up again"
     eventually(lambda: advice in kube("kubectl describe statefulset dkv"), "an event appears")
+    counts = "kubectl get statefulset dkv -o jsonpath={.spec.replicas},{.status.replicas}"
+    assert kube(counts) == "3,6"  # the alert compares these
 
     signal(kube, "kube-apiserver", "KILL")
     await_hooks(kube, "the Kubernetes API")

@@ -28,14 +28,12 @@ ldd image/dkv/*.so image/dkv/bin/dkv-node | awk '/=>/ {print $3}' | sort -u |
 """
 
 
-def install_the_old_release(kube):
+def build_the_old_release(kube):
     shutil.copytree(OLD / "dkv", kube.directory / "image/dkv")
     kube(LIBRARIES)
     (kube.directory / "image/Dockerfile").write_text(STEPS)
     kube(f"docker build -t {IMAGE}:0.6.0 image; {HERE}/publish.sh {IMAGE}:0.6.0")
     kube(f"docker run --rm --entrypoint dkv {IMAGE}:0.6.0 files chart.tgz > old.tgz")
-    kube(f"helm install dkv old.tgz --set image={IMAGE}:0.6.0 --wait")
-    kube.await_ready(3)
 
 
 def what_must_stay(kube):
@@ -49,7 +47,9 @@ def versions(client):
 
 
 def test_it_keeps_its_objects_claims_password_and_ca(kube):
-    install_the_old_release(kube)
+    build_the_old_release(kube)
+    kube(f"helm install dkv old.tgz --set image={IMAGE}:0.6.0 --wait")
+    kube.await_ready(3)
     with Writer(kube.client()) as writer:
         before = what_must_stay(kube)
         assert versions(writer.client) == {"0.6.0"}
@@ -67,3 +67,18 @@ def test_it_keeps_its_objects_claims_password_and_ca(kube):
         assert kube.secret("client.pem") != certificate
         kube("kubectl exec dkv-0 -- dkv upgrade finish")
         writer.finish()
+
+
+def test_as_a_dependency_it_keeps_the_name_of_the_release(kube):
+    build_the_old_release(kube)
+    options = f"--set dkv.image={IMAGE}:0.7.0,dkv.replicas=0"
+    kube("mkdir -p app/charts; echo '{apiVersion: v2, name: app, version: 1.0.0}' > app/Chart.yaml")
+    kube(f"cp old.tgz app/charts/dkv.tgz; command helm install dkv app {options}")
+    before = what_must_stay(kube)
+    kube(f"cp dkv.tgz app/charts; helm upgrade dkv app {options}")
+    assert what_must_stay(kube) == before
+
+    # Like Argo CD, which renders without seeing the cluster, and runs the hooks first.
+    kube(f"helm template dkv app {options} -s charts/dkv/templates/prepare.yaml > hooks.yaml")
+    kube("kubectl apply -f hooks.yaml")
+    kube.await_log("job/dkv-dkv-prepare", "fullnameOverride=dkv")
