@@ -34,6 +34,7 @@ from dkv._client import collection, memoize
 from dkv._client.interruptions import _Exit
 from dkv._history.recording import Recorded
 from dkv._views.calls import Call, brief_arguments
+from dkv.sim._ctrl_c import Allowed
 from dkv.sim._guests import client_of, world_of
 from dkv.sim._patches import Patch
 from dkv.sim._scheduler import here
@@ -122,7 +123,8 @@ class _Logged:
         with self.world._entered():
             call = self._begin()
             try:
-                result = function()
+                with Allowed():
+                    result = function()
             except BaseException as error:
                 self._end(call, None, error)
                 raise
@@ -145,7 +147,8 @@ class _Logged:
         with self.world._entered():
             call = self._begin()
             try:
-                result = await work
+                with Allowed():
+                    result = await work
             except BaseException as error:
                 self._end(call, None, error)
                 raise

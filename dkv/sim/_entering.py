@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from dkv.sim import _fence, _imported_names
 from dkv.sim._calls import wrappers
+from dkv.sim._ctrl_c import Deferred
 from dkv.sim._guests import against_pickling
 from dkv.sim._patches import Patches
 from dkv.sim._substitutes import substitutes
@@ -41,3 +42,10 @@ def entered(world: "World") -> Iterator[None]:
                 guests.move_out()
     finally:
         SUBSTITUTES.release()
+
+
+@contextlib.contextmanager
+def entered_briefly(world: "World") -> Iterator[None]:
+    """The same for one call outside `with world:`."""
+    with Deferred(), entered(world):
+        yield

@@ -48,9 +48,7 @@ def _refuse(*_: object, **__: object) -> None:
 def _start_thread(real: Any, thread: threading.Thread) -> None:
     """The client's own threads, such as the one that renews a lock, become actors."""
     if here.actor and _threads.caller() == "dkv":
-        here.actor.scheduler.adopt(thread)
-        with _threads.outside():
-            real(thread)
+        _threads.start_as_actor(here.actor.scheduler, thread)
         return
     inherited, run, fence = source.get(), thread.run, contextlib.ExitStack()
 
@@ -65,8 +63,7 @@ def _start_thread(real: Any, thread: threading.Thread) -> None:
     if inherited:
         _threads.strangers[thread] = inherited.scheduler
     try:
-        with _threads.outside():
-            real(thread)
+        _threads.outside(real, thread)
     except Exception:
         fence.close()
         raise

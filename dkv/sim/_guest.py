@@ -26,6 +26,7 @@ from dkv._portable.operations import Operations
 from dkv._portable.session import PATIENCE_S, Request, Session, body_of, error_in, version_in
 from dkv.ring import _fields_of
 from dkv.sim import _sockets
+from dkv.sim._ctrl_c import Deferred
 from dkv.sim._loop import check_loop
 from dkv.version import Version
 
@@ -173,7 +174,7 @@ class GuestSession:
     def run_all(self, flights: Iterable[Flight], n: int) -> list[Any]:
         """Waits for `n` flights, and returns the result or the error of each."""
         job = Job(flights, n)
-        with self.world._entered():
+        with self.world._entered(), Deferred():
             try:
                 self.start(job)
                 self.scheduler.wait(lambda: not job.left)

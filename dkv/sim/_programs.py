@@ -13,6 +13,7 @@ from dkv._timeout import Seconds
 from dkv.errors import PreconditionError
 from dkv.sim import _watchdog
 from dkv.sim._chaos import SETTLING_S, Chaos
+from dkv.sim._ctrl_c import Deferred
 from dkv.sim._scheduler import NS, Scheduler, here
 
 if TYPE_CHECKING:
@@ -58,9 +59,9 @@ class Programs:
         """Inside, the calling thread is an actor, and may use `_scheduler.wait`."""
         if self._scheduler.is_inside:
             return contextlib.nullcontext()
-        from dkv.sim._entering import entered
+        from dkv.sim._entering import entered_briefly
 
-        return entered(self._world)
+        return entered_briefly(self._world)
 
     def _run_for(self, seconds: float) -> None:
         if "_scheduler" not in vars(self) or not 0 < seconds < 2**63 / NS:
@@ -140,17 +141,22 @@ class Programs:
         or a `threading.Lock` that is held during a call while another task wants it. So does a
         program that has not ended after an hour of simulated time.
         """
-        from dkv.sim._entering import imported_names
+        from dkv.sim._entering import entered, imported_names
 
         if here.actor or self._scheduler.has_host:
             raise PreconditionError("a simulated world is running already; worlds cannot be nested")
-        with contextlib.ExitStack() as block:
-            self._scheduler.owner, self._scheduler.refusal = threading.current_thread(), None
-            block.enter_context(_watchdog.interruptible())
-            block.enter_context(self._entered())
-            block.enter_context(imported_names())
-            block.enter_context(self._ending_actors())
-            self._block = block.pop_all()
+        self._scheduler.owner, self._scheduler.refusal = threading.current_thread(), None
+        block = contextlib.ExitStack()
+        try:
+            with Deferred():
+                block.enter_context(_watchdog.interruptible())
+                block.enter_context(entered(self._world))
+                block.enter_context(imported_names())
+                block.enter_context(self._ending_actors())
+        except BaseException:
+            block.close()
+            raise
+        self._block = block
         return self._world
 
     def __exit__(
@@ -159,9 +165,10 @@ class Programs:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        block, self._block = self._block, None
-        assert block
-        block.__exit__(kind, error, trace)
+        with Deferred():
+            block, self._block = self._block, None
+            assert block
+            block.__exit__(kind, error, trace)
 
     @contextlib.contextmanager
     def _ending_actors(self) -> Iterator[None]:

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dkv.sim import _watchdog
+from dkv.sim import _ctrl_c, _watchdog
 
 if TYPE_CHECKING:
     from dkv.sim.world import World
@@ -246,10 +246,15 @@ class Scheduler:
         wait_ns = math.inf if seconds is None else seconds * NS
         self._spins = self._spins + 1 if wait_ns < 1000 else 0
         least_ns = 1000 << min(self._spins // 200, 10)  # so a busy loop gets to its timeout
-        actor.until, actor.deadline_ns = until, self.now_ns + max(wait_ns, least_ns)
+        deadline_ns = self.now_ns + max(wait_ns, least_ns)
         self._waits, self._glances = self._waits + 1, 0
-        if (chosen := self._choose()) is not actor:
-            self._park(actor, chosen)
+        with _ctrl_c.Deferred():
+            while True:
+                actor.until, actor.deadline_ns = until, deadline_ns
+                if (chosen := self._choose()) is not actor:
+                    self._park(actor, chosen)
+                if not _ctrl_c.deliver() or until() or self.now_ns >= deadline_ns:
+                    break  # otherwise the handler has not raised, so the wait goes on
         self.check()
         if actor is self.actors[0] and self.now_ns >= self.limit_ns:
             self._fail_as_stuck(actor)
@@ -283,10 +288,18 @@ class Scheduler:
                 watcher()
             awake = [one for one in self.actors if not one.is_stalled]
             if ready := [one for one in awake if one.deadline_ns <= now_ns or one.until()]:
+                if self._is_interrupted() and self._running is not self.actors[0]:
+                    break
                 return self._choices.choice(ready) if len(ready) > 1 else ready[0]
             ends = [self.limit_ns, *(one.deadline_ns for one in awake)]
             now_ns = self.native.advance(math.ceil(min(ends + [one[0] for one in timers[:1]])))
+            if self._is_interrupted():
+                break
         return self.actors[0]
+
+    def _is_interrupted(self) -> bool:
+        """Whether Ctrl-C waits for the host."""
+        return bool(_ctrl_c.pending) and self.owner is threading.main_thread()
 
     def _park(self, actor: Actor, successor: Actor | None) -> None:
         """Returns when the actor has the baton again. Meanwhile it watches the one that runs."""
@@ -296,6 +309,7 @@ class Scheduler:
                 self._running = successor
                 successor.baton.release()
             while not actor.baton.acquire(timeout=_watchdog.LOOK_S):
+                _ctrl_c.deliver()
                 running = self._running
                 error = running and watchdog.look(running.thread, running.cpu_clock, self._waits)
                 if running and error:

@@ -2,8 +2,8 @@
 
 import errno
 import gc
-import threading
 import time
+from collections import OrderedDict
 from typing import TYPE_CHECKING, Any
 
 from dkv._client.client_port import Connection
@@ -17,18 +17,16 @@ CONNECTS, IS_OPEN, HAS_ENDED, IS_REFUSED = range(4)
 """As in `dkv_socket_phase`."""
 
 
-class _Collector(threading.local):
-    """The garbage collector runs at other moments in each run. So the sockets that it closes stay
-    open for the world."""
-
-    runs = False
-
-    def note(self, phase: str, _: object) -> None:
-        self.runs = phase == "start"
+_phases = OrderedDict.fromkeys(("start", "stop"))
+"""Those of the garbage collector, with the latest one last. The callback is compiled code, because
+one in Python would swallow each Ctrl-C that comes during a collection."""
+gc.callbacks.append(_phases.move_to_end)  # type: ignore[arg-type]
 
 
-_collector = _Collector()
-gc.callbacks.append(_collector.note)
+def _is_collecting() -> bool:
+    """The collector runs at other moments in each run. So the sockets that it closes stay open for
+    the world."""
+    return next(reversed(_phases)) == "start"
 
 
 class Socket:
@@ -83,7 +81,7 @@ class Socket:
         """Also ends a wait for it."""
         number, self._number = self._number, None
         is_foreign = self._scheduler.has_host and not self._scheduler.is_inside
-        if number is not None and not (_collector.runs or is_foreign):
+        if number is not None and not (_is_collecting() or is_foreign):
             self._native.disconnect(number)
 
 

@@ -78,10 +78,7 @@ def _randomness() -> Iterator[Patch]:
 def _waits() -> Iterator[Patch]:
     def real_time(actor: Actor, real: Any, loop: Any) -> Any:
         """A notebook has a real loop, which goes on during an `await` inside `with world:`."""
-        if isinstance(loop, Loop):
-            return real(loop)
-        with _threads.outside():
-            return real(loop)
+        return real(loop) if isinstance(loop, Loop) else _threads.outside(real, loop)
 
     def if_simulated(actor: Actor, real: Any, loop: Any, *arguments: Any) -> Any:
         check_loop(loop, actor.scheduler)

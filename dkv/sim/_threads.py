@@ -10,10 +10,11 @@ import sys
 import threading
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
+from dkv.sim._ctrl_c import Deferred
 from dkv.sim._scheduler import Actor, Ended, Scheduler, here
 
 PATIENCE_S = 2.0
@@ -30,12 +31,12 @@ strangers = weakref.WeakKeyDictionary()
 """The plain threads that programs have started."""
 
 
-@contextlib.contextmanager
-def outside() -> Iterator[None]:
-    """Gives an actor the real clocks and waits."""
-    actor, here.actor = here.actor, None
+def outside(function: Callable[..., Any], *arguments: Any) -> Any:
+    """Calls a function with the real clocks and waits."""
+    actor = here.actor
     try:
-        yield
+        here.actor = None
+        return function(*arguments)
     finally:
         here.actor = actor
 
@@ -50,10 +51,14 @@ def caller(depth: int = 3) -> str:
 
 def start_actor(scheduler: Scheduler, name: str, function: Callable[[], object]) -> None:
     """Runs a function beside the caller."""
-    thread = threading.Thread(target=function, name=name)
-    scheduler.adopt(thread)
-    with outside():
-        _start(thread)
+    start_as_actor(scheduler, threading.Thread(target=function, name=name))
+
+
+def start_as_actor(scheduler: Scheduler, thread: threading.Thread) -> None:
+    """The same for a thread that has not started."""
+    with Deferred():
+        scheduler.adopt(thread)
+        outside(_start, thread)
 
 
 def join_thread(actor: Actor, real: Any, thread: Any, timeout: float | None = None) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 
 from dkv._warn import warn
 from dkv.errors import InvalidArgumentError, PreconditionError
+from dkv.sim._ctrl_c import Allowed, Deferred
 from dkv.sim._programs import run_to_end
 from dkv.sim._runs import DIFFERS, Runs
 from dkv.sim._runs import Run as Run
@@ -73,9 +74,16 @@ def explore(
     options = {"nodes": 3, "in_sync": True, "trace": False, **options}
     new_world = functools.partial(World, **options)
     failed = Runs()
-    with _prepared(), _collector() as collect, _Progress(seeds, failed, progress) as shown:
+    with (
+        _Progress(seeds, failed, progress) as shown,
+        Deferred() as ctrl_c,
+        _prepared(),
+        _collector() as collect,
+    ):
         for seed in seeds:
-            if run := _failure_in(new_world(seed=seed), program):
+            run = _failure_in(new_world(seed=seed), program)
+            ctrl_c.check()
+            if run:
                 failed.append(run)
                 if len(failed) == 1:
                     _check_repetition(run, new_world(seed=seed), program)
@@ -85,6 +93,7 @@ def explore(
             if run and stop:
                 break
             collect(run is not None)
+            ctrl_c.check()
     return failed
 
 
@@ -126,7 +135,7 @@ def _collector() -> Iterator[Callable[[bool], None]]:
 
 def _failure_in(world: World, program: Program) -> Run | None:
     try:
-        with world:
+        with world, Allowed():
             run_to_end(functools.partial(program, world))
     except Exception as error:
         return Run(world.seed, world._scheduler.refusal or error, world)

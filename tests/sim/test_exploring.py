@@ -1,6 +1,7 @@
 """`explore` and the pytest mark find classic bugs, pass their cures, and repeat a seed."""
 
 import asyncio
+import contextlib
 import itertools
 import os
 import re
@@ -14,6 +15,7 @@ from pathlib import Path
 
 import pytest
 import sim_programs as programs
+from interruptions import Sweep
 
 import dkv
 from dkv.sim import explore, exploring
@@ -165,6 +167,43 @@ def test_ctrl_c_ends_it_and_names_the_failed_seeds(capsys, where):
         explore(program, 1000, progress=True)
     assert capsys.readouterr().err.endswith("3 of 1,000 seeds, 1 failed: 1; interrupted\n")
     assert threading.active_count() <= threads and time.sleep is sleep
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.parametrize("where", ["handler", "finalizer", "collection"])
+def test_ctrl_c_ends_it_even_if_the_exception_is_dropped(where):
+    class Garbage:
+        def __del__(self):
+            signal.raise_signal(signal.SIGINT)
+
+    def program(world):
+        seeds.append(world.seed)
+        if where == "handler":
+            with contextlib.suppress(KeyboardInterrupt):
+                signal.raise_signal(signal.SIGINT)
+        elif where == "finalizer":
+            Garbage()
+        else:
+            world.garbage, world.cycle = Garbage(), world
+
+    seeds = []
+    with pytest.raises(KeyboardInterrupt):
+        explore(program, 5, progress=False)
+    assert seeds == [0] and signal.getsignal(signal.SIGINT) is signal.default_int_handler
+
+
+@pytest.mark.slow
+def test_ctrl_c_at_any_point_of_a_call_leaves_the_world_and_restores_the_clocks():
+    world, sleep = dkv.sim.World(1), time.sleep
+    client = world.client()
+    client.put("key", "value")
+    with Sweep().installed() as sweep:
+        for tag in sweep:
+            sweep.interrupt(client.put, "key", tag)
+            assert time.sleep is sleep and not world._scheduler.has_host
+            client.put("key", tag)
+            assert client.get("key") == tag
+    assert sweep.count > 10
 
 
 def test_bad_arguments_are_no_failed_runs():
