@@ -1,10 +1,12 @@
 """Keeps a program, and all that it starts, away from real clusters and other real services.
 
 A *stranger* is code that works for a program but is no actor; see `Source`. The fence stands while
-a thread is inside a world, and until the last plain thread of a program has ended.
+a thread is inside a world, and until the last of a program's strangers has ended.
 """
 
+import asyncio
 import contextlib
+import contextvars
 import functools
 import multiprocessing.pool
 import os
@@ -12,15 +14,17 @@ import socket
 import ssl
 import subprocess
 import threading
+import weakref
 from collections.abc import Callable, Iterator
-from concurrent.futures import Executor, ProcessPoolExecutor
+from concurrent.futures import Executor, ProcessPoolExecutor, ThreadPoolExecutor
 from multiprocessing.process import BaseProcess
 from typing import Any
 
 from dkv import _redirect
+from dkv._bench import generators
 from dkv.sim import _threads
 from dkv.sim._guests import guards
-from dkv.sim._loop import refuse_network
+from dkv.sim._loop import Loop, refuse_network
 from dkv.sim._patches import Patch, Patches
 from dkv.sim._scheduler import here, refuse_stranger, source, stranger
 
@@ -45,6 +49,11 @@ def _refuse(*_: object, **__: object) -> None:
     refuse_network()
 
 
+def _note_stranger() -> None:
+    if (found := source.get()) and (scheduler := found.scheduler()):
+        scheduler.has_strangers = True
+
+
 def _start_thread(real: Any, thread: threading.Thread) -> None:
     """The client's own threads, such as the one that renews a lock, become actors."""
     if here.actor and _threads.caller() == "dkv":
@@ -57,6 +66,7 @@ def _start_thread(real: Any, thread: threading.Thread) -> None:
             source.set(inherited)
             run()
 
+    _note_stranger()
     fence.enter_context(standing())
     thread.run = run_fenced  # type: ignore[method-assign]
     fence.callback(vars(thread).pop, "run", None)
@@ -69,6 +79,54 @@ def _start_thread(real: Any, thread: threading.Thread) -> None:
         raise
 
 
+class _Hold:
+    """The fence stands for as long as this exists."""
+
+    def __init__(self) -> None:
+        fence = contextlib.ExitStack()
+        fence.enter_context(standing())
+        weakref.finalize(self, fence.close).atexit = False
+
+
+_hold: contextvars.ContextVar[_Hold] = contextvars.ContextVar("dkv.sim fence")
+
+
+def _fenced(context: contextvars.Context | None = None) -> contextvars.Context:
+    """A context for work in another thread, which may begin after the end of the world."""
+    _note_stranger()
+    context = contextvars.copy_context() if context is None else context
+    if context.get(source) and _hold not in context:
+        context = context.copy()
+        context.run(_hold.set, _Hold())
+    return context
+
+
+def _older_threads() -> Iterator[Patch]:
+    """The usual ways to give them work."""
+
+    def call_soon(real: Any, loop: Any, *arguments: Any, context: Any = None) -> Any:
+        is_simulated = isinstance(loop, Loop)
+        return real(loop, *arguments, context=context if is_simulated else _fenced(context))
+
+    def submit(real: Any, executor: Any, /, *arguments: Any, **options: Any) -> Any:
+        if here.actor:
+            return _threads.submit(here.actor, executor, *arguments, **options)
+        return real(executor, _fenced().run, *arguments, **options)
+
+    def give_task(real: Any, pool: Any) -> None:
+        if not isinstance(pool, multiprocessing.pool.ThreadPool):
+            _refuse()
+        if pool._task_handler not in _threads.strangers:
+            if here.actor:
+                raise here.actor.scheduler.refuse_thread()
+            refuse_stranger()
+        real(pool)
+
+    yield asyncio.BaseEventLoop, "call_soon_threadsafe", _for_programs(call_soon)
+    yield ThreadPoolExecutor, "submit", _for_programs(submit)
+    yield multiprocessing.pool.Pool, "_check_running", _for_programs(give_task)
+
+
 def _sockets() -> Iterator[Patch]:
     def connect(real: Any, own: socket.socket, address: Any) -> Any:
         """A datagram needs no answer. A socket that is left open would cause a warning."""
@@ -78,8 +136,8 @@ def _sockets() -> Iterator[Patch]:
         return real(own, address)
 
     def send(real: Any, own: socket.socket, *arguments: Any, **options: Any) -> Any:
-        """For connections from before the world. An event loop wakes itself by a Unix socket."""
-        if own.type != socket.SOCK_DGRAM and own.family != socket.AF_UNIX:
+        """For connections from before the world. An event loop wakes itself by an unnamed one."""
+        if own.type != socket.SOCK_DGRAM and (own.family != socket.AF_UNIX or own.getpeername()):
             _refuse()
         return real(own, *arguments, **options)
 
@@ -107,23 +165,19 @@ def _processes() -> Iterator[Patch]:
     def system(real: Any, command: Any) -> Any:
         return real(f"export {_redirect.FROM_WORLD}=1\n{os.fsdecode(command)}")
 
-    def give_task(real: Any, pool: Any) -> None:
-        if not isinstance(pool, multiprocessing.pool.ThreadPool):
-            _refuse()
-        real(pool)
-
     yield subprocess.Popen, "__init__", _for_programs(popen)
     yield os, "posix_spawn", _for_programs(spawn)
     yield os, "posix_spawnp", _for_programs(spawn)
     yield os, "system", _for_programs(system)
     yield os, "fork", _for_programs(_refuse)
     yield BaseProcess, "start", _for_programs(_refuse)
-    yield multiprocessing.pool.Pool, "_check_running", _for_programs(give_task)
 
 
 _FENCE = Patches(
     [
         (threading.Thread, "start", _for_programs(_start_thread)),
+        (generators.Job, "__init__", _for_programs(_refuse)),  # dkv.bench has its own connections
+        *_older_threads(),
         *_sockets(),
         *_processes(),
         *guards(),

@@ -16,6 +16,7 @@ from dkv._client.on_demand import OnDemand
 from dkv._client.routes import Routes
 from dkv.errors import InvalidArgumentError
 from dkv.sim._guest import Guest
+from dkv.sim._loop import check_loop
 from dkv.sim._patches import Patch, for_actors
 from dkv.sim._scheduler import Actor, here, refuse_stranger
 
@@ -148,7 +149,10 @@ def guards() -> Iterator[Patch]:
 
         def current(links: Links) -> Any:
             refuse_stranger()
-            return real(links)
+            link = real(links)
+            if here.actor and link.loop:
+                check_loop(link.loop, here.actor.scheduler)
+            return link
 
         return current
 

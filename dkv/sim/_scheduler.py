@@ -132,6 +132,8 @@ class Scheduler:
         """Why the host cannot go on."""
         self.refusal: RuntimeError | None = None
         """The first error that a plain thread has got."""
+        self.has_strangers = False
+        """Whether the program has given work to a plain thread."""
         self.owner = threading.current_thread()
         """The thread that may enter."""
         self._pid = os.getpid()
@@ -269,9 +271,11 @@ class Scheduler:
             host.is_ended = True
             raise Ended
         self.limit_ns += CLEANUP_S * NS
+        advice = "to let more time pass on purpose, call world.run"
+        if self.has_strangers:
+            advice = f"it may be waiting for a thread, but {_NO_THREADS}"
         self.failure = RuntimeError(
-            "the program is stuck: it has not ended after an hour of simulated time; "
-            "to let more time pass on purpose, call world.run"
+            f"the program is stuck: it has not ended after an hour of simulated time; {advice}"
         )
         raise self.failure
 

@@ -13,6 +13,7 @@ from typing import Any
 
 from dkv._client.drivers import Driver
 from dkv._client.interruptions import Signal
+from dkv._cluster import interrupts
 from dkv.sim import _threads
 from dkv.sim._loop import Loop, check_loop, refuse_network
 from dkv.sim._patches import Patch, for_actors
@@ -100,10 +101,10 @@ def _waits() -> Iterator[Patch]:
         yield asyncio.BaseEventLoop, name, for_actors(if_simulated)
     yield threading.Thread, "join", for_actors(_threads.join_thread)
     yield threading.Condition, "wait", for_actors(_threads.wait_condition)
-    yield ThreadPoolExecutor, "submit", for_actors(_threads.submit)
     yield ThreadPoolExecutor, "shutdown", for_actors(_threads.shut_down)
     yield Signal, "wait", for_actors(wait_for_signal)
     yield Driver, "ready", for_actors(ready)
+    yield interrupts, "_end_program", for_actors(lambda _, *call: _threads.outside(*call))
 
 
 def substitutes() -> list[Patch]:

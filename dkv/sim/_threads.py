@@ -163,9 +163,7 @@ def _pool_of(scheduler: Scheduler, executor: ThreadPoolExecutor) -> _Pool:
     return pool
 
 
-def submit(
-    actor: Actor, _: Any, executor: Any, function: Any, /, *given: Any, **options: Any
-) -> Result:
+def submit(actor: Actor, executor: Any, function: Any, /, *given: Any, **options: Any) -> Result:
     """See `ThreadPoolExecutor.submit`."""
     if executor._shutdown:
         raise RuntimeError("cannot schedule new futures after shutdown")

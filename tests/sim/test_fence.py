@@ -1,9 +1,14 @@
 """Nothing that a program starts in a simulated world reaches a real cluster."""
 
+import asyncio
 import concurrent.futures
+import gc
 import multiprocessing
+import multiprocessing.pool
 import os
 import shlex
+import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -16,6 +21,7 @@ import redis
 
 import dkv
 import dkv.aio
+import dkv.bench
 from dkv.sim import World, explore
 
 
@@ -89,6 +95,72 @@ def test_an_older_event_loop_refuses_only_the_work_of_the_program(real, cluster3
             assert "plain thread" in str(future.exception())
         assert portal.call(anyio.to_thread.run_sync, real.get, "leak", None) is None
         portal.call(db.close)
+
+
+def test_work_for_an_older_event_loop_stays_fenced_in_after_the_world(real):
+    async def late():
+        await ended.wait()
+        real.increment("leak")
+
+    before = threading.Thread.start
+    with anyio.from_thread.start_blocking_portal() as portal:
+        ended = portal.call(asyncio.Event)
+        with World(3):
+            future = portal.start_task_soon(late)
+        portal.call(ended.set)
+        assert "plain thread" in str(future.exception())
+    del future
+    gc.collect()
+    assert threading.Thread.start is before
+
+
+def test_a_client_of_a_real_event_loop_gets_an_error(real, cluster3):
+    async def cell():
+        await db
+        with World(3), pytest.raises(RuntimeError, match="does not belong"):
+            await db.increment("leak")
+
+    db, loop = dkv.aio.connect(cluster3.address("n1")), asyncio.new_event_loop()
+    loop.run_until_complete(cell())
+    assert "does not belong" in error_of(lambda: db.increment("leak"))  # its loop is idle
+    assert loop.run_until_complete(db.get("leak", None)) is None
+    loop.run_until_complete(db.close())
+    loop.close()
+
+
+def test_older_pools_of_threads_refuse_only_the_work_of_the_program(real):
+    with concurrent.futures.ThreadPoolExecutor(1) as executor:
+
+        def submit():
+            executor.submit(real.increment, "leak").result()
+
+        executor.submit(int).result()
+        assert "plain thread" in error_of(lambda: start(submit)[0].join())
+        assert executor.submit(real.get, "leak", None).result() is None
+    with multiprocessing.pool.ThreadPool(1) as pool:
+        assert "plain thread" in error_of(lambda: pool.apply(real.increment, ["leak"]))
+        assert pool.apply(real.get, ["leak", None]) is None
+
+
+def test_a_benchmark_gets_an_error(cluster3):
+    assert "real sockets" in error_of(lambda: dkv.bench.run(cluster3.address("n1")))
+
+
+def test_an_older_unix_socket_gets_an_error():
+    with socket.socket(socket.AF_UNIX) as server, socket.socket(socket.AF_UNIX) as client:
+        server.bind("")
+        server.listen()
+        client.connect(server.getsockname())
+        assert "real sockets" in error_of(lambda: client.sendall(b"PING"))
+
+
+@pytest.mark.slow
+def test_sigterm_inside_a_world_stops_a_real_cluster(tmp_path):
+    code = f"""if True:
+        import dkv, signal
+        with dkv.Cluster(2, directory={str(tmp_path)!r}), dkv.sim.World(3):
+            signal.raise_signal(signal.SIGTERM)"""
+    assert subprocess.call([sys.executable, "-c", code], timeout=120) == -signal.SIGTERM
 
 
 def test_an_older_thread_keeps_its_real_cluster(real):
