@@ -50,6 +50,11 @@ class Log:
             self.calls.pop()
             self.n_calls -= 1
 
+    def variety(self, since: float) -> int:
+        """How many different calls and results it has from this time on."""
+        calls = (one for one in self.calls if one.start >= since)
+        return len({(one.name, one.key, one.arguments, one.result, one.error) for one in calls})
+
     def add_fault(self, name: str, target: str, time: float) -> None:
         """Notes a fault, and ends those that this method of `World` ends."""
         self.end_faults(_ENDED_BY.get(name, ()), target, time)

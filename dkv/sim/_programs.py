@@ -68,7 +68,8 @@ class Programs:
             self._world._native.run_for(round(seconds * NS))
             return
         with self._entered():
-            self._scheduler.limit_ns += round(seconds * NS) * (seconds >= ON_PURPOSE_S)
+            if seconds >= ON_PURPOSE_S:
+                self._scheduler.allow(seconds)
             self._scheduler.sleep(seconds)
 
     def _wait_for(self, operation: int) -> None:
@@ -139,7 +140,8 @@ class Programs:
 
         Raises `RuntimeError` for what would not repeat: a call from a plain thread, a real socket,
         or a `threading.Lock` that is held during a call while another task wants it. So does a
-        program that has not ended after an hour of simulated time.
+        program that has not ended after an hour of simulated time, or that polls 100,000 times in
+        vain.
         """
         from dkv.sim._entering import entered, imported_names
 

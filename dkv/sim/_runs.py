@@ -23,7 +23,8 @@ class Run(HasTimeline):
     error: Exception
     """What the program has raised, with its traceback."""
     world: "World"
-    """As the program has left it. After the first 20 failures, its nodes are freed."""
+    """As the program has left it. Its nodes are freed after the first 20 failures, or already
+    after the first one if the run has made more than 10,000 requests."""
     repeats: bool | None = None
     """Whether a second run with this seed had the same events. Only the first failure gets one."""
 

@@ -29,6 +29,10 @@ NS = 1_000_000_000
 LIMIT_S = 3600
 """A program that needs more simulated time is stuck."""
 
+POLLS_MAX, POLLING_S, VARIETY_MIN = 100_000, 60, 100
+"""So is a program that has waited so often, over at least so many seconds, with fewer different
+calls and results. An hour of polling would take minutes, and gigabytes for its operations."""
+
 CLEANUP_S = 60
 """An actor that must end gets this time for its `finally` blocks."""
 
@@ -149,6 +153,8 @@ class Scheduler:
         self._wants_baton = False  # the host does, after Ctrl-C
         self._is_blocked = False
         self._waits = self._spins = self._glances = 0
+        self._polls_max = self._polls_from_ns = 0
+        self._is_polling = False
 
     # ---- time ----
 
@@ -172,6 +178,11 @@ class Scheduler:
                 "waits: call time.sleep in that loop"
             )
         return self.now_ns
+
+    def allow(self, seconds: float) -> None:
+        """The next seconds pass on purpose, so they do not make the program stuck."""
+        self.limit_ns += round(seconds * NS)
+        self._count_polls(self.now_ns + round(seconds * NS))
 
     def later(self, seconds: float, function: Callable[[], object]) -> None:
         """Calls a function that does not wait."""
@@ -203,8 +214,9 @@ class Scheduler:
         if self.has_host or not is_owner:
             raise self.refuse_thread()
         host, outer, outer_source = Actor(self, self.owner, "program"), here.actor, source.get()
-        self.failure, self._is_blocked = None, False
+        self.failure, self._is_blocked, self._is_polling = None, False, False
         self.limit_ns = self.now_ns + LIMIT_S * NS
+        self._count_polls(self.now_ns)
         try:
             self.actors.insert(0, host)
             here.actor = self._running = host
@@ -250,6 +262,8 @@ class Scheduler:
         least_ns = 1000 << min(self._spins // 200, 10)  # so a busy loop gets to its timeout
         deadline_ns = self.now_ns + max(wait_ns, least_ns)
         self._waits, self._glances = self._waits + 1, 0
+        if self._waits > self._polls_max:
+            self._check_polls(actor)
         with _ctrl_c.Deferred():
             while True:
                 actor.until, actor.deadline_ns = until, deadline_ns
@@ -266,17 +280,30 @@ class Scheduler:
         """Lets time pass."""
         self.wait(bool, seconds)
 
+    def _count_polls(self, from_ns: int) -> None:
+        self._polls_max, self._polls_from_ns = self._waits + POLLS_MAX, from_ns
+
+    def _check_polls(self, actor: Actor) -> None:
+        now_ns, from_ns = self.now_ns, self._polls_from_ns
+        if now_ns < from_ns:
+            self._count_polls(from_ns)
+        elif now_ns >= from_ns + POLLING_S * NS:
+            if actor.world()._log.variety(from_ns / NS) < VARIETY_MIN:
+                self.limit_ns, self._is_polling = now_ns, True
+            self._count_polls(now_ns)
+
     def _fail_as_stuck(self, host: Actor) -> None:
         if self.failure:
             host.is_ended = True
             raise Ended
         self.limit_ns += CLEANUP_S * NS
+        what = "has not ended after an hour of simulated time"
+        if self._is_polling:
+            what = f"has polled {POLLS_MAX:,} times, and its calls bring nothing new"
         advice = "to let more time pass on purpose, call world.run"
         if self.has_strangers:
             advice = f"it may be waiting for a thread, but {_NO_THREADS}"
-        self.failure = RuntimeError(
-            f"the program is stuck: it has not ended after an hour of simulated time; {advice}"
-        )
+        self.failure = RuntimeError(f"the program is stuck: it {what}; {advice}")
         raise self.failure
 
     def _choose(self) -> Actor:

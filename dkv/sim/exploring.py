@@ -25,6 +25,9 @@ QUIET_S = 2.0
 WORLDS_KEPT = 20
 """Later failed runs keep only their logs, because each world has some megabytes."""
 
+REQUESTS_KEPT = 10_000
+"""So does each but the first whose program has made more requests."""
+
 
 def explore(
     program: Program,
@@ -87,7 +90,7 @@ def explore(
                 failed.append(run)
                 if len(failed) == 1:
                     _check_repetition(run, new_world(seed=seed), program)
-                elif len(failed) > WORLDS_KEPT:
+                elif len(failed) > WORLDS_KEPT or run.world._scheduler.requests > REQUESTS_KEPT:
                     run.world._native.discard()
             shown.advance()
             if run and stop:

@@ -434,6 +434,36 @@ def test_a_program_that_never_ends_is_stuck(monkeypatch, program):
         program()
 
 
+@pytest.fixture
+def few_polls(monkeypatch):
+    monkeypatch.setattr(_scheduler, "POLLS_MAX", 300)
+    monkeypatch.setattr(_scheduler, "POLLING_S", 1)
+
+
+def poll(client):
+    while not client.get("done", None):
+        time.sleep(0.01)
+
+
+@pytest.mark.parametrize("is_spawned", [False, True])
+def test_a_program_that_polls_in_vain_is_stuck_long_before_the_hour(few_polls, is_spawned):
+    with pytest.raises(RuntimeError, match="stuck: it has polled"), new_world() as world:
+        if is_spawned:
+            world.spawn(poll, world.client()).result()
+        poll(world.client())
+    assert world.time < 5
+
+
+def test_new_results_or_a_long_run_on_purpose_allow_more_waits(few_polls):
+    with new_world() as world:
+        client = world.client()
+        for _ in range(400):
+            client.increment("visits")
+            time.sleep(0.01)
+        world.spawn(lambda: [time.sleep(0.05) for _ in range(1000)])
+        world.run(seconds=60)
+
+
 def test_a_long_run_on_purpose_is_not_stuck(monkeypatch):
     monkeypatch.setattr(_scheduler, "LIMIT_S", 10)
     with new_world() as world:
