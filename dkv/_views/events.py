@@ -123,7 +123,10 @@ def _lost_locks(calls: list[Call]) -> Iterator[tuple[Call, str]]:
                     lost[holder][call.key] = call.client
             holders[call.key] = call.client
         elif call.name == "lock.release":
-            own.pop(call.key, None)
+            if taker := own.pop(call.key, 0):
+                yield call, f"client {call.client} has lost the lock '{call.key}' to client {taker}"
+            elif call.result == "False":
+                yield call, "the lock has expired before this release"
             if holders.get(call.key) == call.client:
                 del holders[call.key]
         elif not call.name.startswith("lock."):

@@ -114,6 +114,8 @@ class _Logged:
     def _end(self, call: Call, result: object, error: BaseException | None = None) -> None:
         if isinstance(error, StopIteration | StopAsyncIteration):
             error = None
+        if error is None and self._name == "lock.release" and self._user.lost:
+            result = False  # as from `release`, although `__exit__` returns nothing
         if error is None and self.world.time == call.start:
             self.world._log.drop_call(call)
         elif isinstance(error, Exception | asyncio.CancelledError | None):

@@ -1,7 +1,9 @@
 """The timeline of a failed run, as text and as a picture."""
 
 import contextlib
+import asyncio
 import re
+import time
 from xml.etree import ElementTree
 
 import pytest
@@ -44,6 +46,34 @@ def test_it_shows_the_holder_that_has_lost_its_lock():
     assert re.match(r"! .* client 1  put\('total', 0\)", [x for x in lines if x[0] == "!"][-1])
     assert lines[-1] == "client 1 has lost the lock 'door' to client 2"
     assert sum(line.startswith("!") for line in lines) == 2
+
+
+@pytest.mark.filterwarnings("ignore:the lock 'door' has ended")
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("is_taken", [False, True])
+def test_the_release_of_a_lost_lock_is_not_shown_as_ok(is_async, is_taken):
+    def dawdle():
+        time.sleep(2)
+        if is_taken:
+            assert dkv.connect().lock("door", ttl=60).acquire()
+
+    async def hold():
+        async with dkv.aio.connect().lock("door", ttl=1):
+            dawdle()
+
+    def program(world):
+        if is_async:
+            asyncio.run(hold())
+        else:
+            with world.client().lock("door", ttl=1):
+                dawdle()
+        with world.client().lock("gate"):
+            raise ValueError
+
+    text = str(failure(program))
+    note = "lost the lock 'door' to client 2" if is_taken else "expired before this release"
+    assert re.search(rf"! .*lock\.release\('door'\) -> False\n.*{note}", text)
+    assert text.endswith("lock.release('gate') -> ok")
 
 
 def test_a_long_run_keeps_the_notes_and_the_end():
