@@ -4,9 +4,7 @@ import functools
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
-from dkv._teams import TOKEN_NAME
 from dkv._warn import warn
-from dkv.errors import InvalidArgumentError
 from dkv.ring import Member, Nodes, Ring, _is_count, _members_of, _usual_replication
 
 
@@ -16,22 +14,12 @@ def members_of(nodes: int | Nodes) -> list[Member]:
 
 
 def first_ring(nodes: int | Nodes, replication: int | None, teams: bool | None) -> Ring:
-    """The ring that these arguments ask for. If `nodes` is a ring, the others must agree."""
+    """The ring that these arguments ask for. They take precedence over a ring in `nodes`."""
     if isinstance(nodes, Ring):
-        if replication not in (None, nodes.replication):
-            raise InvalidArgumentError(
-                f"replication={replication} contradicts the ring, whose replication is "
-                f"{nodes.replication}: leave the argument out"
-            )
-        if teams not in (None, bool(nodes.teams)):
-            raise InvalidArgumentError(
-                f"teams={teams} contradicts the ring, which has {'no ' * bool(teams)}teams: leave "
-                "the argument out"
-            )
-        return nodes
+        if replication in (None, nodes.replication) and (nodes.teams or not teams):
+            return nodes
+        replication = nodes.replication if replication is None else replication
     members = members_of(nodes)
-    if teams and any(one.token_indices and one.token_name != TOKEN_NAME for one in members):
-        raise InvalidArgumentError("teams choose their own tokens: pass teams or token_indices")
     copies = _usual_replication(members) if replication is None else replication
     return Ring(members, copies, teams=bool(teams))
 

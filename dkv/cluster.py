@@ -61,7 +61,8 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
     - `nodes`: the number of nodes (n1, n2, ...), or ids or members as `dkv.Ring` takes them, with
       zones, hosts and weights. Addresses count only with `machines`. Default: those that
       `directory` was last used with, or one for each machine, or 5. Given a `Ring`, the cluster
-      places keys exactly as that ring does, with its replication, teams and tokens.
+      places keys exactly as that ring does, with its replication, teams and tokens, unless you
+      also pass another `replication`, or `teams=True`.
     - `replication`: the number of copies of each value. Default: 3, or the number of nodes if that
       is less.
     - `teams`: whether a new cluster places its keys on teams, see `dkv.Ring`. One that exists in

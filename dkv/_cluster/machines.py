@@ -142,6 +142,7 @@ class Machines(Deployment):
         )
         nodes = self._wish.nodes
         if isinstance(nodes, Ring):
+            nodes = wanted_ring(nodes, self._wish.replication, self._wish.teams)
             members, teams = recipe(nodes)
         else:
             members = tuple(members_of(len(self._wish.machines) if nodes is None else nodes))

@@ -91,15 +91,20 @@ def test_a_directory_with_teams_refuses_a_ring_without(tmp_path):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_arguments_that_contradict_the_ring_are_refused(kind):
-    with pytest.raises(InvalidArgumentError, match="replication=3 contradicts the ring"):
-        kind(Ring(4, 2), 3)
-    with pytest.raises(InvalidArgumentError, match=r"teams=True contradicts .* has no teams"):
-        kind(Ring(4, 2), teams=True)
-    with pytest.raises(InvalidArgumentError, match=r"teams=False contradicts .* has teams"):
-        kind(Ring(4, 2, teams=True), teams=False)
-    with pytest.raises(InvalidArgumentError, match="teams choose their own tokens"):
-        kind(Ring(4, 2, tokens=8).members, teams=True)
+@pytest.mark.parametrize(
+    ("nodes", "options", "expected"),
+    [
+        (Ring(3, 2), {"replication": 3}, Ring(3, 3)),
+        (Ring(3, 2, tokens=8), {"replication": 1}, Ring(3, 1, tokens=8)),
+        (Ring(2, 1), {"teams": True}, Ring(2, 1, teams=True)),
+        (Ring(2, 1, teams=True), {"teams": False}, Ring(2, 1, teams=True)),
+        (Ring(2, 1, tokens=8).members, {"replication": 1, "teams": True}, Ring(2, 1, teams=True)),
+    ],
+)
+def test_arguments_take_precedence_over_the_ring_as_in_0_6(kind, nodes, options, expected):
+    made = kind(nodes, **options)
+    getattr(made, "close", bool)()
+    assert places(made.ring) == places(expected)
 
 
 def test_a_file_with_tokens_gives_an_embedded_node_the_same_ring(tmp_path):

@@ -134,22 +134,29 @@ def test_submit_adds_the_amount_of_an_increment():
     assert world.get("visits", read="quorum") == b"-2" and world.history[0].by == 5
 
 
-def test_submit_ignores_no_argument():
+def test_odd_arguments_that_worked_in_0_6_still_do():
+    world = World(["a", "b", "c"])
+    for kind, client in ("put", -1), ("get", 2**40), ("delete", 0):
+        assert world.wait(world.submit(kind, "key", "value", client=client)).error is None
+    totals = [world.wait(world.submit("increment", "n", by)).total for by in ("5", b"-2", "")]
+    assert totals == [5, 3, 4]
+    with pytest.warns(RuntimeWarning, match="an empty id"):
+        assert world.transaction(("INCR", "n"), id="") == [5]
+    world.partition("a", "bc")
+    with pytest.raises(dkv.Error):
+        world.put("key", "value")
+
+
+def test_submit_refuses_what_it_cannot_do():
     world = World(3)
-    for kind in ("get", "delete"):
-        with pytest.warns(RuntimeWarning, match=f"a {kind} has no value"):
-            world.submit(kind, "key", "value")
     for arguments, options, error, text in (
-        (("increment", "key", "5"), {}, TypeError, "must be an integer"),
+        (("increment", "key", "five"), {}, TypeError, "must be an integer"),
         (("increment", "key", 1.5), {}, TypeError, "must be an integer"),
         (("increment", "key", 2**63), {}, dkv.InvalidArgumentError, "64 bits"),
         (("append", "key", "x"), {}, dkv.InvalidArgumentError, "submit_transaction"),
         (("read", "key"), {}, dkv.InvalidArgumentError, "not 'read'"),
         (("put", "key", "x"), {"level": "most"}, dkv.InvalidArgumentError, "most"),
-        (("put", "key", "x"), {"client": 2**32}, dkv.InvalidArgumentError, "client must be"),
     ):
         with pytest.raises(error, match=text):
             world.submit(*arguments, **options)
-    with pytest.raises(dkv.InvalidArgumentError, match="an id cannot be empty"):
-        world.submit_transaction(("INCR", "key"), id="")
-    assert len(world.history) == 2
+    assert not world.history
