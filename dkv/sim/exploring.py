@@ -3,6 +3,7 @@
 import contextlib
 import functools
 import gc
+import operator
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sized
@@ -70,8 +71,10 @@ def explore(
         raise TypeError(f"a program is a function that takes a world, not {program!r}")
     if here.actor:
         raise PreconditionError("explore cannot run inside a simulated world")
-    if isinstance(seeds, int):
-        if seeds < 1:
+    if "seed" in options:
+        raise TypeError(f"explore takes seeds, not seed: pass seeds=[{options['seed']!r}]")
+    if not isinstance(seeds, Iterable):
+        if operator.index(seeds) < 1:
             raise InvalidArgumentError(f"seeds must be at least 1, or a list of seeds, not {seeds}")
         seeds = range(seeds)
     options = {"nodes": 3, "in_sync": True, "trace": False, **options}
@@ -83,7 +86,7 @@ def explore(
         _prepared(),
         _collector() as collect,
     ):
-        for seed in seeds:
+        for seed in map(operator.index, seeds):
             run = _failure_in(new_world(seed=seed), program)
             ctrl_c.check()
             if run:

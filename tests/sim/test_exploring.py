@@ -213,6 +213,8 @@ def test_bad_arguments_are_no_failed_runs():
         explore(5)
     with pytest.raises(TypeError, match="node"):
         explore(programs.readme, node=5)
+    with pytest.raises(TypeError, match=r"pass seeds=\[5\]"):
+        explore(programs.readme, seed=5)
 
 
 # ---- pytest ----
