@@ -58,11 +58,13 @@ def start_thread(thread, start=threading.Thread.start):
 
 
 class Cluster(World):
-    """A world that is entered for as long as it lives. Its clients ignore its addresses."""
+    """A world that is entered for as long as it lives. Its clients ignore its addresses and its
+    certificates."""
 
-    tls = users = None
+    users = None
 
     def __init__(self, nodes=3, replication=None, *, directory=None, faults=True, **options):
+        self.tls = Path("certificates") if options.pop("tls", False) else None
         with with_timing(**options.pop("timing", {})):
             super().__init__(nodes, replication, in_sync=True, trace=False, **options)
         self._ports = contextlib.ExitStack()

@@ -144,9 +144,10 @@ class Recorder:
     def __getattr__(self, name):
         def call(*arguments):
             self.calls.append((name, arguments))
-            return getattr(self._native, name)(*arguments)
+            return member(*arguments)
 
-        return call
+        member = getattr(self._native, name)
+        return call if callable(member) else member
 
 
 @contextlib.contextmanager

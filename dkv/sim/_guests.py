@@ -38,8 +38,7 @@ def client_of(user: Any) -> Any:
 
 def world_of(client: Any) -> "World | None":
     """The world in which the client is now."""
-    native = vars(client).get("_native")
-    return native.world if type(native) is Guest else None
+    return getattr(vars(client).get("_native"), "world", None)
 
 
 class Guests:
@@ -70,6 +69,9 @@ class Guests:
     def connect(self, world: "World", client: Any) -> None:
         """Connects a client that has no connection."""
         origin = client._origin
+        if isinstance(origin.seeds, str):  # a malformed address must not pass only here
+            files = {"authority": "unused"} if origin.tls is None else origin.tls
+            addresses.target(origin.seeds, files, origin.user or "", origin.password)
         if not (here.actor and here.actor.imports):  # which a later run would not repeat
             self.number_of(origin)
         settings = origin.settings()
@@ -114,7 +116,7 @@ class _Guarded:
     def __get__(self, client: Any, owner: type | None = None) -> Any:
         if client is None:
             return self
-        if type(vars(client).get("_native")) is not Guest:
+        if world_of(client) is None:
             _take_in(client)
         with contextlib.suppress(KeyError):
             return vars(client)[self._name]
