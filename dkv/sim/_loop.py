@@ -83,6 +83,11 @@ class Loop(asyncio.BaseEventLoop):
     def _ignore(self, *_: object) -> None:
         """Signals are no part of a world."""
 
+    def default_exception_handler(self, context: dict[str, Any]) -> None:
+        """Ctrl-C in a task has also ended the loop, so it needs no report."""
+        if not isinstance(context.get("exception"), KeyboardInterrupt):
+            super().default_exception_handler(context)
+
     async def shutdown_default_executor(self, timeout: float | None = None) -> None:
         """The original would start a plain thread."""
         if self._default_executor:

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import gc
 import itertools
 import os
 import re
@@ -144,14 +145,17 @@ def test_it_works_under_the_event_loop_of_a_notebook():
 
 
 @pytest.mark.parametrize("where", ["host", "actor", "loop"])
-def test_ctrl_c_ends_it_and_names_the_failed_seeds(capsys, where):
+def test_ctrl_c_ends_it_and_names_the_failed_seeds(capsys, caplog, where):
     def interrupt():
         signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
         while True:
             time.sleep(0.001)
 
-    async def in_loop():
+    async def press():
         signal.raise_signal(signal.SIGINT)
+
+    async def in_loop():
+        await asyncio.wait([asyncio.create_task(press())])
         await asyncio.sleep(10)
 
     def program(world):
@@ -167,6 +171,8 @@ def test_ctrl_c_ends_it_and_names_the_failed_seeds(capsys, where):
         explore(program, 1000, progress=True)
     assert capsys.readouterr().err.endswith("3 of 1,000 seeds, 1 failed: 1; interrupted\n")
     assert threading.active_count() <= threads and time.sleep is sleep
+    gc.collect()
+    assert not caplog.records
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
