@@ -28,12 +28,14 @@ class Read(NamedTuple):
     """False if the value may be from an increment whose outcome is unknown."""
 
 
+def _first_to_end(a: Step, b: Step) -> Step:
+    return min(a, b, key=_ENDED)
+
+
 def reads_of(steps: Sequence[Step]) -> Iterator[Read]:
     """The steps that have only returned a value, in the order in which they began."""
     writes = sorted((one for one in steps if one.writes), key=_BEGAN)
-    first_confirmed = [*itertools.accumulate(writes[::-1], lambda a, b: min(a, b, key=_ENDED))][
-        ::-1
-    ]
+    first_confirmed = [*itertools.accumulate(reversed(writes), _first_to_end)][::-1]
     sources: dict[Content, list[tuple[int, Step]]] = {}  # with the last to end among those so far
     for write in writes:
         same = sources.setdefault(write.written, [])

@@ -194,7 +194,7 @@ def _against_pool(kind: type) -> Patches:
 def standing() -> Iterator[None]:
     """Holds the fence. joblib has its own copy of `ProcessPoolExecutor`, and reuses its workers."""
     name = ProcessPoolExecutor.__name__
-    pools = [kind for kind in Executor.__subclasses__() if kind.__name__ == name]
+    pools: list[type] = [kind for kind in Executor.__subclasses__() if kind.__name__ == name]
     with contextlib.ExitStack() as held:
         for patches in _FENCE, *map(_against_pool, pools):
             patches.hold()

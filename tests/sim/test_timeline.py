@@ -1,7 +1,7 @@
 """The timeline of a failed run, as text and as a picture."""
 
-import contextlib
 import asyncio
+import contextlib
 import re
 import time
 from xml.etree import ElementTree
