@@ -49,7 +49,7 @@ substitute: "Callable[[], Cluster | None] | None" = None
 """Gives a cluster in place of the real one, or returns None after changing the environment."""
 
 is_in_world: Callable[[], bool] = bool
-"""Whether the calling thread runs in a simulated world. dkv/sim/_guests.py replaces this."""
+"""Whether the caller works for a simulated program. dkv/sim/_guests.py replaces this."""
 
 FROM_WORLD = "DKV_FROM_WORLD"
 """This variable is in the environment of the processes that a simulated program has started."""

@@ -23,7 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Literal
 
-from dkv import _former
+from dkv import _former, _redirect
 from dkv._bench import generators
 from dkv._bench.cpu_time import cpu_seconds, local_pids
 from dkv._bench.timeline import Fault, Latencies, Record, Slice, Timeline, faults_of
@@ -213,6 +213,8 @@ def run(
     and `Client.put` while the keys are written; for a `Cluster`, a majority is enough for that.
     Errors of the load itself are counted. After one, its slot waits up to 0.1 s.
     """
+    if _redirect.is_in_world():  # the load has connections of its own
+        raise RuntimeError("a simulated world cannot run a benchmark, which needs real sockets")
     workload = workload or Workload()
     _check(workload, seconds, warmup)
     cluster = addresses if isinstance(addresses, Cluster) else None

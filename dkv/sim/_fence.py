@@ -21,7 +21,6 @@ from multiprocessing.process import BaseProcess
 from typing import Any
 
 from dkv import _redirect
-from dkv._bench import generators
 from dkv.sim import _threads
 from dkv.sim._guests import guards
 from dkv.sim._loop import Loop, refuse_network
@@ -176,7 +175,6 @@ def _processes() -> Iterator[Patch]:
 _FENCE = Patches(
     [
         (threading.Thread, "start", _for_programs(_start_thread)),
-        (generators.Job, "__init__", _for_programs(_refuse)),  # dkv.bench has its own connections
         *_older_threads(),
         *_sockets(),
         *_processes(),

@@ -18,7 +18,7 @@ from dkv.errors import InvalidArgumentError
 from dkv.sim._guest import Guest
 from dkv.sim._loop import check_loop
 from dkv.sim._patches import Patch, for_actors
-from dkv.sim._scheduler import Actor, here, refuse_stranger
+from dkv.sim._scheduler import Actor, here, refuse_stranger, stranger
 
 if TYPE_CHECKING:
     from dkv.sim.world import World
@@ -167,4 +167,4 @@ def guards() -> Iterator[Patch]:
         yield OnDemand, name, functools.partial(_Guarded, name)
     yield OnDemand, "_try_connecting", connecting
     yield Links, "current", linking
-    yield _redirect, "is_in_world", lambda _: lambda: here.actor is not None
+    yield _redirect, "is_in_world", lambda _: lambda: bool(here.actor or stranger())

@@ -140,8 +140,8 @@ class Programs:
 
         Raises `RuntimeError` for what would not repeat: a call from a plain thread, a real socket,
         or a `threading.Lock` that is held during a call while another task wants it. So does a
-        program that has not ended after an hour of simulated time, or that polls 100,000 times in
-        vain.
+        program that has not ended after an hour of simulated time, or that polls 100,000 times
+        without success.
         """
         from dkv.sim._entering import entered, imported_names
 

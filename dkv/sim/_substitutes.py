@@ -13,7 +13,6 @@ from typing import Any
 
 from dkv._client.drivers import Driver
 from dkv._client.interruptions import Signal
-from dkv._cluster import interrupts
 from dkv.sim import _threads
 from dkv.sim._loop import Loop, check_loop, refuse_network
 from dkv.sim._patches import Patch, for_actors
@@ -104,7 +103,6 @@ def _waits() -> Iterator[Patch]:
     yield ThreadPoolExecutor, "shutdown", for_actors(_threads.shut_down)
     yield Signal, "wait", for_actors(wait_for_signal)
     yield Driver, "ready", for_actors(ready)
-    yield interrupts, "_end_program", for_actors(lambda _, *call: _threads.outside(*call))
 
 
 def substitutes() -> list[Patch]:

@@ -157,10 +157,14 @@ def test_an_older_unix_socket_gets_an_error():
 @pytest.mark.slow
 def test_sigterm_inside_a_world_stops_a_real_cluster(tmp_path):
     code = f"""if True:
-        import dkv, signal
-        with dkv.Cluster(2, directory={str(tmp_path)!r}), dkv.sim.World(3):
-            signal.raise_signal(signal.SIGTERM)"""
-    assert subprocess.call([sys.executable, "-c", code], timeout=120) == -signal.SIGTERM
+        import dkv, os, signal, time
+        def end():
+            os.kill(os.getpid(), signal.SIGTERM)
+            while True:
+                time.sleep(0)
+        with dkv.Cluster(2, directory={str(tmp_path)!r}), dkv.sim.World(3) as world:
+            world.spawn(end).result()"""
+    assert subprocess.call([sys.executable, "-c", code], timeout=50) == -signal.SIGTERM
 
 
 def test_an_older_thread_keeps_its_real_cluster(real):

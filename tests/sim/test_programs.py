@@ -446,7 +446,7 @@ def poll(client):
 
 
 @pytest.mark.parametrize("is_spawned", [False, True])
-def test_a_program_that_polls_in_vain_is_stuck_long_before_the_hour(few_polls, is_spawned):
+def test_a_program_that_polls_for_ever_is_stuck_long_before_the_hour(few_polls, is_spawned):
     with pytest.raises(RuntimeError, match="stuck: it has polled"), new_world() as world:
         if is_spawned:
             world.spawn(poll, world.client()).result()
