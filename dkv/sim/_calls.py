@@ -176,6 +176,19 @@ def _world_for(user: Any, method: str) -> "World | None":
     return world_of(found) or (actor.world() if actor and not actor.imports else None)
 
 
+def _next_item(logged: _Logged, method: Any, user: Any) -> Any:
+    """If Ctrl-C comes while the log gets an item, the next call returns that item."""
+    unread = vars(user).setdefault("_unread_in_world", [])
+
+    def take() -> Any:
+        unread[:] = [method(user)]
+        return unread[0]
+
+    item = unread[0] if unread else logged.run(take)
+    del unread[0]
+    return item
+
+
 def _wrapped(name: str, method: Any) -> Any:
     if isinstance(method, property):
         return method.getter(_wrapped(name, method.fget))
@@ -183,8 +196,10 @@ def _wrapped(name: str, method: Any) -> Any:
     def call(user: Any, /, *arguments: Any, **options: Any) -> Any:
         if (world := _world_for(user, name)) is None:
             return method(user, *arguments, **options)
-        function = functools.partial(method, user, *arguments, **options)
-        return _Logged(world, user, name, arguments, options).run(function)
+        logged = _Logged(world, user, name, arguments, options)
+        if name == "__next__":
+            return _next_item(logged, method, user)
+        return logged.run(functools.partial(method, user, *arguments, **options))
 
     async def call_async(user: Any, /, *arguments: Any, **options: Any) -> Any:
         world, work = _world_for(user, name), method(user, *arguments, **options)
