@@ -39,6 +39,7 @@ WIDGET = ["words.js", "picture.js", "widget.js", "colours.css", "widget.css"]
 # For `dkv files`:
 FILES = ["node/dkv-node.service", "node/dkv-node.8", "node/haproxy.cfg", "proto/*.proto"]
 PORTABLE = sys.platform != "linux" or os.environ.get("DKV_PORTABLE") == "1"
+FREE_THREADED = bool(sysconfig.get_config_var("Py_GIL_DISABLED"))  # the extensions need the GIL
 JOBS = 1 if PORTABLE else len(os.sched_getaffinity(0))
 MAKE = ["make", "-s", "--no-print-directory", f"-j{JOBS}", "-f"]
 
@@ -50,6 +51,11 @@ LIBRARIES = ["grpc", "libprotobuf-c", "libcrypto", "libssl", "libxxhash", "lua5.
 @functools.cache
 def check_requirements() -> None:
     """Raises an error with one sentence if the C build lacks something."""
+    if FREE_THREADED:
+        raise SetupError(
+            "dkv cannot be compiled for a free-threaded Python; use a regular Python, or set "
+            "DKV_PORTABLE=1 to install only the client"
+        )
     if shutil.which("dpkg-query") is None:
         check_tools()
         return
@@ -201,8 +207,9 @@ def copy(source: Path, target: Path) -> None:
     fresh.replace(target)
 
 
-# The stable ABI has buffers from 3.11 on.
-STABLE = sys.version_info >= (3, 11)
+# The stable ABI has buffers from 3.11 on. Without the GIL, setuptools would refuse it before
+# check_requirements can give advice.
+STABLE = sys.version_info >= (3, 11) and not FREE_THREADED
 
 if PORTABLE:
     setup(cmdclass={"build_py": BuildPortable}, options={"build": {"build_base": "build/portable"}})

@@ -1,6 +1,7 @@
 """The source distribution is complete and builds the page, and pip names missing build tools."""
 
 import os
+import platform
 import shutil
 import subprocess
 import sys
@@ -9,9 +10,12 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from conda_forge import Program
 
 import dkv
 import support
+
+FREE_THREADED = Program("python", "python-freethreading", "free-threaded")
 
 
 def run(*command: str | Path, cwd: Path | None = None) -> str:
@@ -134,3 +138,52 @@ def test_on_other_systems_the_error_lists_the_missing_programs(
         "dkv cannot be compiled here, because these are missing: make, gcc, g++, pkg-config, "
         "protoc-c; on Debian 12, `make wheels` builds wheels that need none of them"
     )
+
+
+def libraries_of_node(*settings: str) -> str:
+    make = ["make", "-sf", "csrc/build.mk", "--eval", "show: ; @echo $(NODE_LIBS)", "show"]
+    return run("env", "-u", "PKG_CONFIG_PATH", *make, *settings, cwd=support.ROOT)
+
+
+def test_the_node_gets_the_shared_grpc_if_the_archives_do_not_link() -> None:
+    libraries = libraries_of_node("GRPC_ARCHIVES=-lgrpc")  # without those that it needs
+    assert "-lgrpc" in libraries and "-Bstatic" not in libraries
+
+
+@pytest.mark.slow
+def test_on_debian_12_the_node_gets_the_archives_of_grpc() -> None:
+    if platform.freedesktop_os_release().get("VERSION_CODENAME") != "bookworm":
+        pytest.skip("needs Debian 12")
+    assert "-Bstatic" in libraries_of_node()
+
+
+USE_IN_THREADS = """
+import concurrent.futures, sys, dkv
+
+def work(thread):
+    for i in range(50):
+        client.put(f"{thread} {i}", f"value {i}")
+        assert client.get(f"{thread} {i}") == f"value {i}".encode()
+    return 50
+
+with dkv.connect(sys.argv[1], timeout=60) as client:
+    with concurrent.futures.ThreadPoolExecutor(8) as threads:
+        print(sum(threads.map(work, range(8))), sys._is_gil_enabled())
+"""
+
+
+@pytest.mark.release
+@pytest.mark.skipif(not FREE_THREADED.is_available, reason="needs micromamba")
+def test_a_free_threaded_python_gets_advice_that_works(
+    archive: Path, tmp_path: Path, dkv_cluster: dkv.Cluster
+) -> None:
+    run(FREE_THREADED.install(), "-m", "venv", tmp_path / "venv")
+    install = [tmp_path / "venv/bin/pip", "install", "--no-cache-dir", archive]
+    refused = subprocess.run(install, capture_output=True, text=True)
+    assert refused.returncode != 0 and "Traceback" not in refused.stderr
+    assert "free-threaded" in refused.stderr and "DKV_PORTABLE=1" in refused.stderr
+
+    run("env", "DKV_PORTABLE=1", *install)
+    python, address = tmp_path / "venv/bin/python", dkv_cluster.address("n1")
+    assert run(python, "-I", "-W", "error", "-c", USE_IN_THREADS, address) == "400 False\n"
+    assert run(python.with_name("dkv"), "get", "7 49", "--connect", address) == "value 49"
