@@ -177,6 +177,19 @@ def test_an_older_thread_keeps_its_real_cluster(real):
     assert (errors, real.get("bystander"), world._scheduler.refusal) == ([], b"real", None)
 
 
+def test_an_older_thread_gets_an_error_while_the_program_uses_its_client(real):
+    used = threading.Lock()
+    used.acquire()
+    real.put("shared", "real")
+    thread, errors = start(lambda: used.acquire() and real.increment("leak"))
+    with World(3) as world:
+        real.put("shared", "simulated")
+        used.release()
+        thread.join()
+    assert world._scheduler.refusal
+    assert "plain thread" in errors[0] and real.get("shared") == b"real"
+
+
 def test_an_older_connection_of_redis_py_gets_an_error(real, cluster3):
     with redis.Redis.from_url(f"redis://{cluster3.plain_address('n1')}") as client:
 
