@@ -189,6 +189,17 @@ def test_the_owners_of_many_keys_share_a_very_slow_disk(call):
 
 
 @pytest.mark.parametrize("call", CALLS)
+def test_reads_outlast_a_disk_that_works_off_earlier_writes(call):
+    """A read at `all` waits until that disk has the value. The latest ones are read first."""
+    items = values("item:", MIB, 100)
+    with dkv.Cluster(5, 3) as cluster:
+        cluster.slow_disk("n1", bytes_per_second=8 * MIB)
+        call(cluster, "put_many", items, write="one")
+        items = dict(reversed(items.items()))
+        assert differing(items, call(cluster, "get_many", items, read="all")) == []
+
+
+@pytest.mark.parametrize("call", CALLS)
 @pytest.mark.parametrize(
     ("name", "size", "count"),
     [("put_many", MIB, 40), ("put_many", 0, 24_000), ("get_many", 0, 9000)],

@@ -115,12 +115,16 @@ static void note_miss(dkv_client *client, const flight *f) {
     if (dkv_window_note_miss(client, f, now_ns)) dkv_client_doubt_replicas(f, now_ns);
 }
 
-/* Ends the operation, whose results are complete. */
+/* Ends the operation, whose results are complete. But a late read may get another turn. */
 static void finish(dkv_client *client, flight *f) {
     batch *b = f->batch;
     forget_attempts(f);
-    dkv_timers_cancel(&client->timers, &f->timer);
     if (f->op->err == DKV_ERR_BUSY || f->op->err == DKV_ERR_DEADLINE) note_miss(client, f);
+    if (f->op->err == DKV_ERR_DEADLINE && dkv_window_read_again(client, f, dkv_monotonic_ns())) {
+        f->refused = true;
+        return;
+    }
+    dkv_timers_cancel(&client->timers, &f->timer);
     dkv_window_leave(client, f);
     if (f->started) client->writes -= f->needs_all;
     list_add(&client->unsettled, &b->unsettled);

@@ -17,6 +17,7 @@
 #define REST_DOUBLED_MAX 6u             /* ... and how often it doubles */
 #define LAST_DIVISOR 4                  /* in this last part of its timeout, nothing is sent */
 #define GRACE_DIVISOR 8                 /* rule 9: this much more time for signs of life */
+#define LATE_READS_MAX 6u               /* rule 10: how often one is sent again */
 #define CROWD 1024u                     /* rule 8 */
 #define INFLOW_NS (500 * DKV_NS_PER_MS) /* a period of `inflow` */
 
@@ -341,6 +342,15 @@ bool dkv_window_rest(dkv_client *client, flight *f, int64_t now_ns) {
     own->phase = TURN_RESTS;
     set_timer(client, f, earlier_of(now_ns + rest_ns, gives_up_ns(client, f)));
     return true;
+}
+
+bool dkv_window_read_again(dkv_client *client, flight *f, int64_t now_ns) {
+    window *w = f->turn.window;
+    if (!f->op->is_bulk || f->turn.phase != TURN_RUNS || w->kind != FOR_READS) return false;
+    if (f->turn.n_refusals >= LATE_READS_MAX) return false;
+    if (!f->awaits_all && hung_since_ns(f) != INT64_MAX) return false; /* else rule 9 decides */
+    w->recovered_ns = later_of(w->recovered_ns, client->bulk_completed_ns);
+    return w->recovered_ns > f->turn.ran_ns && dkv_window_rest(client, f, now_ns);
 }
 
 int64_t dkv_window_advanced_ns(const flight *f) {

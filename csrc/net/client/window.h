@@ -38,12 +38,16 @@
  *    begins again for the keys whose replicas don't hang. An operation that needs a hung replica
  *    is not sent once its call has waited for that node for its timeout. If a second round runs out
  *    of time too, and nothing has completed in between, the call sends no more.
+ * 10. A read at QUORUM or ALL can wait for a disk that works off earlier writes, while later reads
+ *    overtake it. So a part of a bulk call that times out rests as in rule 4, if others have
+ *    completed meanwhile. Rule 9 holds for it. It rests only a few times, because a disk may have
+ *    stalled for good.
  *
  * The phases of an operation:
  *   NONE    -> FOLLOWS, WAITS, RUNS   dkv_window_enter
  *   FOLLOWS -> WAITS                  dkv_window_leave, of the earlier write
  *   WAITS   -> RUNS                   dkv_window_next
- *   RUNS    -> RESTS                  dkv_window_rest
+ *   RUNS    -> RESTS                  dkv_window_rest, dkv_window_read_again
  *   RESTS   -> WAITS                  dkv_window_keeps_waiting
  *   any     -> NONE                   dkv_window_leave
  *
@@ -124,6 +128,9 @@ flight *dkv_window_next(const dkv_client *client, window *w, int64_t now_ns);
 
 /* A node has refused the operation as busy. Returns false if it must give up. */
 bool dkv_window_rest(dkv_client *client, flight *f, int64_t now_ns);
+
+/* Rule 10: the operation has timed out. Returns true if it rests now. */
+bool dkv_window_read_again(dkv_client *client, flight *f, int64_t now_ns);
 
 /* The timer of an operation that waits or rests is due. Returns false if it must give up. */
 bool dkv_window_keeps_waiting(dkv_client *client, flight *f, int64_t now_ns);
