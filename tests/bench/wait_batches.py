@@ -17,6 +17,7 @@ END_MULTI = frozenset({b"exec", b"discard", b"reset"})
 class Kind(enum.Enum):
     READS = enum.auto()
     WRITES = enum.auto()  # at least one of its commands may write
+    POPS = enum.auto()  # it begins with one of Commands.uncovered
     OPEN = enum.auto()  # no command may be added behind it
 
 
@@ -26,6 +27,7 @@ class Commands:
 
     writing: frozenset[bytes]
     blocking: frozenset[bytes]
+    uncovered: frozenset[bytes]  # blocking ones whose writes a later WAIT can miss
 
 
 def parse(data: bytearray, at: int) -> tuple[bytes, int] | None:
@@ -76,6 +78,8 @@ class Batches:
             elif name in LAST:
                 self._is_over = True
                 return len(self._data), Kind.OPEN
-            end, kind = at, Kind.WRITES if writes else kind
+            elif name in self._commands.uncovered:
+                kind = Kind.POPS
+            end, kind = at, Kind.WRITES if writes and kind is Kind.READS else kind
         self._multi = None if end else multi
         return (end, kind) if end else (at, Kind.OPEN)

@@ -8,7 +8,8 @@ Each client has its own connection to Redis, with one batch in flight (wait_batc
 ends a batch with the ECHO of a random mark, and with `WAIT 1 0` if the batch may write. It holds
 the answers until it has found these two. The ECHO has two purposes: the relay need not parse
 answers, and WAIT covers a pop that was blocked. Redis 7.0 would wait only for the writes before
-that pop began.
+that pop began. Later versions wait only for commands that have reached the replication stream
+without blocking, so there the relay also adds a PUBLISH to such a batch.
 """
 
 import contextlib
@@ -29,11 +30,13 @@ SCRIPTS = frozenset({b"eval", b"evalsha", b"fcall"})  # their answers do not sho
 
 MARK = b"$32\r\n%s\r\n" % secrets.token_hex(16).encode()
 ECHO = b"*2\r\n$4\r\nECHO\r\n" + MARK
+PUBLISH = b"*3\r\n$7\r\nPUBLISH\r\n" + MARK + b"$0\r\n\r\n"
 WAIT = b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n"
 # What the relay adds to a batch, and what Redis answers to that.
 ENDINGS = {
     Kind.READS: (ECHO, re.compile(re.escape(MARK))),
     Kind.WRITES: (ECHO + WAIT, re.compile(re.escape(MARK) + rb":\d+\r\n")),
+    Kind.POPS: (ECHO + PUBLISH + WAIT, re.compile(re.escape(MARK) + rb"(:\d+\r\n){2}")),
     Kind.OPEN: (b"", None),
 }
 
@@ -119,7 +122,8 @@ def commands_of(port: int) -> Commands:
             frozenset(name.partition("|")[0].encode() for name in server.acl_cat(category))
             for category in ("write", "blocking")
         )
-    return Commands(writing | SCRIPTS, blocking)
+        is_7_0 = server.info()["redis_version"].startswith("7.0.")
+    return Commands(writing | SCRIPTS, blocking, frozenset() if is_7_0 else writing & blocking)
 
 
 def serve(port: int, primary_port: int) -> None:

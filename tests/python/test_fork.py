@@ -43,6 +43,8 @@ print("libgrpc" in open("/proc/self/maps").read())
 def test_children_use_the_client_of_their_parent(cluster3: dkv.Cluster) -> None:
     """While threads of the parent use it, too."""
     code = """
+import warnings
+warnings.filterwarnings("ignore", ".*is multi-threaded", DeprecationWarning)  # from Python 3.12 on
 stop = threading.Event()
 def work():
     while not stop.is_set(): client.put("busy", client.get("before"))
