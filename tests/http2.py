@@ -5,6 +5,7 @@ import struct
 
 DATA, HEADERS, RST_STREAM, SETTINGS, WINDOW_UPDATE, CONTINUATION = 0, 1, 3, 4, 8, 9
 CANCEL = 8
+ACK = 1
 END_HEADERS = 4
 INITIAL_WINDOW_SIZE = 4
 WINDOW_MAX = 2**31 - 1
@@ -68,7 +69,7 @@ def get_batch(key: bytes, number: int) -> bytes:
 
 
 class Connection:
-    """A connection that opens calls and never reads.
+    """A connection that opens calls, and reads only in `confirm_settings` and `await_reset`.
 
     The server may send `window` bytes in reply to each call: with 0, replies wait in their calls,
     otherwise also in the connection.
@@ -90,6 +91,26 @@ class Connection:
         if request is not None:
             sent += frame(DATA, 0, self._stream, message(request))
         self._socket.sendall(sent)
+
+    def _skip_to(self, wanted: int) -> None:
+        """Reads up to the end of a frame of this kind."""
+        kind = None
+        while kind != wanted:
+            head = self._socket.recv(9, socket.MSG_WAITALL)
+            if len(head) < 9:
+                raise ConnectionError("the server has closed the connection")
+            kind = head[3]
+            if length := int.from_bytes(head[:3], "big"):
+                self._socket.recv(length, socket.MSG_WAITALL)
+
+    def confirm_settings(self) -> None:
+        """Some limits of gRPC hold only before this, and others only afterwards."""
+        self._skip_to(SETTINGS)
+        self._socket.sendall(frame(SETTINGS, ACK, 0, b""))
+
+    def await_reset(self) -> None:
+        """Returns when the server has ended a call with RST_STREAM."""
+        self._skip_to(RST_STREAM)
 
     def flood(self, path: str, calls: int, *, cancel: bool) -> bool:
         """Opens calls without requests, all at once. False: the server closed the connection."""

@@ -15,6 +15,7 @@ notice, which every run prints.
 
 import functools
 import hashlib
+import os
 import re
 import shutil
 import subprocess
@@ -28,12 +29,13 @@ APT = Path("/etc/apt")
 # A release of Debian in the system's list of mirrors, also in "bookworm-security".
 RELEASE = re.compile(r"(?<=\s)(bookworm|trixie|forky|(old)*stable)\b")
 GONE = 3
+PYPI = ("pypi", "sdist")  # the origins for wheels, and for source distributions
 
 
 class Pin(NamedTuple):
-    """A line of pins.txt; a package of PyPI has one for each processor."""
+    """A line of pins.txt; a wheel of PyPI has one for each processor."""
 
-    origin: str  # "pypi", or a release of Debian
+    origin: str  # one of PYPI, or a release of Debian
     name: str
     version: str
     sha256: str
@@ -187,6 +189,24 @@ def fetch_pypi(pins: list[Pin], target: Path) -> None:
         Path(scratch, "new").rename(target)
 
 
+def fetch_sdist(pin: Pin, target: Path) -> None:
+    """Unpacks a source distribution. pip checks its hash before it runs setup.py."""
+    with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
+        requirements = Path(scratch, "requirements.txt")
+        requirements.write_text(f"{pin.name}=={pin.version} --hash=sha256:{pin.sha256}\n")
+        command = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--dest=."]
+        command += ["--no-binary=:all:", "--no-build-isolation", "--require-hashes"]
+        # Otherwise grpcio's setup.py needs a C++ compiler, to choose these flags.
+        variables = os.environ | {"GRPC_PYTHON_LDFLAGS": ""}
+        if subprocess.run([*command, "-r", requirements], cwd=scratch, env=variables).returncode:
+            fail(GONE, f"{pin.name} {pin.version} cannot be downloaded")
+        (archive,) = Path(scratch).glob("*.tar.gz")
+        Path(scratch, "new").mkdir()
+        unpack = ["tar", "--extract", "--no-same-owner", "--strip-components=1", "--file"]
+        subprocess.run([*unpack, archive], cwd=Path(scratch, "new"), check=True)
+        Path(scratch, "new").rename(target)
+
+
 def newest_of_pypi(name: str) -> str:
     """Without pre-releases."""
     command = [sys.executable, "-m", "pip", "index", "versions", name]
@@ -214,6 +234,8 @@ def fetch(sources: Path, names: list[str]) -> None:
             shutil.rmtree(target, ignore_errors=True)
             if pins[0].origin == "pypi":
                 fetch_pypi(pins, target)
+            elif pins[0].origin == "sdist":
+                fetch_sdist(pins[0], target)
             else:
                 fetch_debian(apt(pins[0].origin), pins[0], target)
             stamp.write_text(wanted)
@@ -224,7 +246,7 @@ def fetch(sources: Path, names: list[str]) -> None:
 def update(name: str, version: str | None) -> None:
     """Pins a version of a Debian source package, or its newest one. No older one replaces it."""
     old = read_pins().get(name, [])
-    if not old or old[0].origin == "pypi":
+    if not old or old[0].origin in PYPI:
         fail(2, f"{name} is not a Debian source package of {PINS.name}")
     with tempfile.TemporaryDirectory() as scratch:
         apt = Apt(Path(scratch, "apt"), old[0].origin)
@@ -243,7 +265,7 @@ def report_behind() -> None:
     with tempfile.TemporaryDirectory() as scratch:
         apt = functools.cache(lambda release: Apt(Path(scratch, release), release))
         for name, (pin, *_) in read_pins().items():
-            if pin.origin == "pypi":
+            if pin.origin in PYPI:
                 newest = newest_of_pypi(name)
             else:
                 newest = newest_of_debian(apt(pin.origin), name)

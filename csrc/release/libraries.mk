@@ -25,46 +25,56 @@ $(OUT)/openssl/libssl.a: $(call pins,openssl)
 
 # ---- gRPC's core with abseil ----
 
-GRPC_OBJS := $(patsubst %,$(OUT)/%.o,$(shell grep -v '^\#' $(HERE)/grpc.txt)) $(OUT)/registry.o
-C_FLAGS := $(LIBRARY_FLAGS) -pthread $(addprefix -I$(SRC)/,abseil grpc grpc/include \
-    grpc/src/core/ext/upb-generated grpc/src/core/ext/upbdefs-generated \
-    grpc/third_party/address_sorting/include grpc/third_party/upb grpc/third_party/xxhash zlib \
-    openssl/include) -I$(OUT)/openssl/include
-CXX_FLAGS := -std=c++17 -fno-exceptions $(C_FLAGS) -DGRPC_ARES=0 -DGRPC_NO_XDS -DGRPC_NO_RLS \
-    -Wno-missing-template-arg-list-after-template-kw
+GRPC := $(SRC)/grpcio
+UNITS := $(shell sed -n 's/^\[\(.*\)\]$$/\1/p' $(HERE)/grpc.txt)
+GRPC_OBJS := $(UNITS:%=$(OUT)/units/%.o)
+CHANGED := $(OUT)/hpack_parser.o $(OUT)/ssl_transport_security.o
+C_FLAGS := $(LIBRARY_FLAGS) -pthread $(addprefix -I$(GRPC)/,. include src/core/ext/upb-gen \
+    src/core/ext/upbdefs-gen $(addprefix third_party/,abseil-cpp address_sorting/include upb \
+    utf8_range xxhash)) -I$(SRC)/zlib -I$(SRC)/openssl/include -I$(OUT)/openssl/include
+# With final experiments, no variable can switch gRPC to code that dkv has not tested.
+CXX_FLAGS := -std=c++17 -fno-exceptions $(C_FLAGS) $(addprefix -DGRPC_,ARES=0 NO_XDS NO_RLS \
+    NO_ZTRACE NO_FILTER_FUSION DISABLE_LATENT_SEE EXPERIMENTS_ARE_FINAL \
+    EXPERIMENTAL_TEMPORARILY_DISABLE_PH2)
 
-$(GRPC_OBJS) $(OUT)/common.pch: $(call pins,abseil grpc zlib) $(OUT)/openssl/libssl.a
+$(GRPC_OBJS) $(OUT)/common.pch: $(call pins,grpcio) $(OUT)/openssl/libssl.a
 
 $(OUT)/common.pch: $(HERE)/common.hpp
 	@echo "  compiling gRPC and the other libraries; this takes some minutes"
 	@$(CXX) $(CXX_FLAGS) -x c++-header -Xclang -fpch-instantiate-templates -o $@ $<
 
-$(OUT)/%.cc.o: $(OUT)/common.pch
+# A unit includes the files of a section of grpc.txt. It is written only if they have changed.
+$(GRPC_OBJS:.o=.cc): $(OUT)/units/%.cc: $(HERE)/grpc.txt
 	@mkdir -p $(@D)
-	@$(CXX) $(CXX_FLAGS) -include-pch $< -c -o $@ $(SRC)/$*.cc
+	@sed -n '/^\[$*\]$$/,/^$$/s/^[a-z].*\.cc$$/#include "&"/p' $< > $@.new
+	@cmp -s $@.new $@ && rm $@.new || mv $@.new $@
 
-$(OUT)/registry.o: $(HERE)/registry.cc $(OUT)/common.pch
-	@$(CXX) $(CXX_FLAGS) -c -o $@ $<
+$(GRPC_OBJS) $(CHANGED): %.o: %.cc $(OUT)/common.pch
+	@$(CXX) $(CXX_FLAGS) $(if $(filter abseil%,$(@F)),,-include-pch $(OUT)/common.pch) -c -o $@ $<
 
-# The files of gRPC that dkv changes.
-CHANGED := $(addprefix $(OUT)/grpc/src/core/ext/transport/chttp2/transport/,flow_control.cc.o \
-    hpack_parser.cc.o parsing.cc.o)
-$(CHANGED): $(OUT)/%.cc.o: $(HERE)/*.patch
+# Each patch names the file that it changes.
+$(CHANGED:.o=.cc): $(OUT)/%.cc: $(HERE)/%.patch $(call pins,grpcio)
 	@mkdir -p $(@D)
-	@patch --quiet --fuzz=0 --reject-file=- --output=$(OUT)/$*.cc $(SRC)/$*.cc \
-	    $(HERE)/$(*F).patch || { echo "$(*F).patch does not fit this version of gRPC" >&2; exit 1; }
-	@$(CXX) $(CXX_FLAGS) -c -o $@ $(OUT)/$*.cc
+	@patch --quiet --fuzz=0 --reject-file=- --output=$@.new \
+	    $(GRPC)/$$(sed -n 's,^--- a/,,p' $<) $< || \
+	    { echo "$(<F) does not fit this version of gRPC" >&2; exit 1; }
+	@mv $@.new $@
+
+OWN_OBJS := $(addprefix $(OUT)/,engine.o omitted.o registry.o)
+$(OWN_OBJS): $(OUT)/%.o: $(HERE)/%.cc $(OUT)/common.pch
+	@$(CXX) $(CXX_FLAGS) -include-pch $(OUT)/common.pch -c -o $@ $<
 
 # ---- libraries in C ----
 
 YAML_FLAGS := -I$(SRC)/libyaml/include -DYAML_VERSION_MAJOR=0 -DYAML_VERSION_MINOR=2 \
     -DYAML_VERSION_PATCH=5 -DYAML_VERSION_STRING='"0.2.5"'
 C_OBJS := $(patsubst %,$(OUT)/%.c.o,protobuf-c/protobuf-c/protobuf-c \
+    $(shell sed -n 's,^\([a-z].*\)\.c$$,grpcio/\1,p' $(HERE)/grpc.txt) \
     $(addprefix libyaml/src/,api loader parser reader scanner) \
     $(addprefix zlib/,adler32 compress crc32 deflate infback inffast inflate inftrees trees \
         uncompr zutil))
 
-$(C_OBJS): $(call pins,protobuf-c libyaml zlib)
+$(C_OBJS): $(call pins,grpcio protobuf-c libyaml zlib)
 
 $(OUT)/%.c.o:
 	@mkdir -p $(@D)
@@ -73,7 +83,7 @@ $(OUT)/%.c.o:
 
 # ---- the results ----
 
-$(OUT)/libraries.a: $(GRPC_OBJS) $(C_OBJS)
+$(OUT)/libraries.a: $(GRPC_OBJS) $(CHANGED) $(OWN_OBJS) $(C_OBJS)
 	@rm -f $@.new; $(AR) rcs $@.new $^ && mv $@.new $@
 
 # Not in the archive: the linker would leave it out, as nothing refers to it.

@@ -7,18 +7,18 @@ CycloneDX, and its place is the one of PEP 770: dkv-VERSION.dist-info/sboms/dkv.
 """
 
 import json
+import re
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 from urllib.parse import quote
 
-from fetch import Pin, fail, read_pins
+from fetch import PYPI, Pin, fail, read_pins
 
 # The SPDX licence of each package, and what the wheels contain of it.
 CONTENTS = {
-    "abseil": ("Apache-2.0", "the parts of Abseil that gRPC needs"),
-    "grpc": ("Apache-2.0 AND BSD-3-Clause", "gRPC's C core with upb, and dkv's patches"),
+    "grpcio": ("Apache-2.0 AND BSD-3-Clause", "gRPC's C core with upb, but no Python code"),
     "libyaml": ("MIT", "the parser of LibYAML"),
     "lua5.1": ("MIT", "Lua without access to files, and with dkv's patch"),
     "openssl": ("Apache-2.0", "OpenSSL"),
@@ -32,15 +32,29 @@ CONTENTS = {
 }
 
 
+def abseil_in(grpcio: Path) -> dict[str, object]:
+    """The copy of Abseil in gRPC's sources, which has advisories of its own."""
+    text = (grpcio / "third_party/abseil-cpp/absl/base/config.h").read_text()
+    version = ".".join(re.findall(r"^#define ABSL_LTS_RELEASE_\w+ (\d+)$", text, re.MULTILINE))
+    return {
+        "type": "library",
+        "name": "abseil",
+        "version": version,
+        "licenses": [{"expression": "Apache-2.0"}],
+        "purl": f"pkg:github/abseil/abseil-cpp@{version}",
+    }
+
+
 def component(pin: Pin, sources: Path) -> dict[str, object]:
     """A Debian package has the version that was unpacked, which may be newer than its pin."""
-    if pin.origin == "pypi":
+    if pin.origin in PYPI:
         version = pin.version
         url = f"pkg:pypi/{pin.name}@{version}"
     else:
         version = (sources / pin.name / "debian/changelog").read_text().split()[1].strip("()")
         url = f"pkg:deb/debian/{pin.name}@{quote(version, ':')}?arch=source&distro={pin.origin}"
     licence, description = CONTENTS[pin.name]
+    parts = {"components": [abseil_in(sources / pin.name)]} if pin.name == "grpcio" else {}
     return {
         "type": "library",
         "bom-ref": pin.name,
@@ -49,6 +63,7 @@ def component(pin: Pin, sources: Path) -> dict[str, object]:
         "description": description,
         "licenses": [{"expression": licence}],
         "purl": url,
+        **parts,
     }
 
 

@@ -7,9 +7,10 @@
 # version. `dkv` only compiles, into $(TOP)/$(TARGET)/dkv; `wheels` also packs, into
 # $(DIST). WITH names additional targets of csrc/build.mk.
 #
-# The libraries come from Debian's source packages, with Debian's security fixes. Operations need
-# less CPU time than with Debian's gRPC: gRPC is compiled without its assertions, and
-# flow_control.patch saves packets. Link-time optimisation makes a single get 2 to 3 % faster.
+# gRPC comes from grpcio's source distribution, and the other libraries from Debian's source
+# packages, with Debian's security fixes. Operations need less CPU time than with a system's gRPC:
+# it is compiled without its assertions and most of its filters, and engine.cc replaces its threads.
+# Link-time optimisation makes a single get 2 to 3 % faster.
 # Profile-guided optimisation would save another microsecond, but needs a large profile in the
 # repository, which ages with every change.
 #
@@ -36,7 +37,7 @@ CXX := $(ZIG) c++ -target $(TARGET)
 AR := $(ZIG) ar
 
 # First of all, as the rules depend on what is downloaded.
-PACKAGES := abseil grpc libyaml lua5.1 openssl protobuf-c xxhash zlib
+PACKAGES := grpcio libyaml lua5.1 openssl protobuf-c xxhash zlib
 ifneq ($(shell $(PYTHON) $(HERE)/fetch.py $(SRC) $(PACKAGES) ziglang >&2 && echo done),done)
 $(error the sources are not complete)
 endif
@@ -48,7 +49,7 @@ include $(HERE)/libraries.mk $(HERE)/lua.mk
 
 # ---- dkv ----
 
-INCLUDES := $(addprefix -I,$(OUT)/include $(SRC)/grpc/include $(SRC)/openssl/include \
+INCLUDES := $(addprefix -I,$(OUT)/include $(GRPC)/include $(SRC)/openssl/include \
     $(OUT)/openssl/include)
 # These replace functions that Zig would link.
 REPLACEMENTS := $(OUT)/compare.o $(OUT)/libm.o
@@ -70,7 +71,8 @@ dkv: $(OUT)/dkv
 	@$(MAKE) -f csrc/build.mk all $(WITH) OUT=$< PYTHON=$(PYTHON) CC="$(CC)" AR="$(AR)" \
 	    CFLAGS="-g0 -UNDEBUG -ffp-contract=off -flto -ffunction-sections $(INCLUDES)" \
 	    LDFLAGS="-O2 -flto -s -Wl,--gc-sections,--version-script,$(HERE)/exports.map" \
-	    GRPC_CFLAGS= LUA_CFLAGS="-isystem $(SRC)/lua5.1/src -isystem $(OUT)/lua5.1" \
+	    GRPC_CFLAGS=-DDKV_GRPC_TWO_PROVIDERS \
+	    LUA_CFLAGS="-isystem $(SRC)/lua5.1/src -isystem $(OUT)/lua5.1" \
 	    NODE_LIBS="$(LIBS)" NET_LIBS="$(LIBS)" CORE_LIBS="$(LIBS)"
 
 page:
@@ -83,9 +85,13 @@ PLATFORM := manylinux_$(subst .,_,$(lastword $(subst gnu., ,$(TARGET))))_$(ARCH)
 # Debian's files name all copyright holders in all files of a package.
 $(OUT)/dkv/licenses: $(call pins,$(PACKAGES)) $(OUT)/dkv
 	@rm -rf $@; mkdir -p $@
-	@for name in $(PACKAGES); do \
+	@for name in $(filter-out grpcio,$(PACKAGES)); do \
 	    own=$$(test $$name = lua5.1 && echo COPYRIGHT || echo 'L[Ii][Cc]*'); \
 	    cat $(SRC)/$$name/$$own $(SRC)/$$name/debian/copyright > $@/$$name || exit; done
+	@cd $(GRPC); { sed -s '/^$$/,$$d' src/core/lib/surface/init.cc third_party/upb/upb/mem/arena.c; \
+	    cat LICENSE; } > $(CURDIR)/$@/grpc
+	@cd $(GRPC); { sed '/^.. ---/,$$d' third_party/abseil-cpp/absl/base/config.h; \
+	    sed '/^-----/,$$d' LICENSE; } > $(CURDIR)/$@/abseil
 	@cat $(SRC)/ziglang/ziglang/lib/libcxx/LICENSE.TXT $(SRC)/ziglang/ziglang/LICENSE > $@/libc++
 	@cd $(SRC)/ziglang/ziglang/lib/libc; cat wasi/LICENSE* musl/COPYRIGHT > $(CURDIR)/$@/wasi-libc
 

@@ -5,6 +5,7 @@ import signal
 import subprocess
 
 import pytest
+from certificates import sign
 from processes import wait_for_success
 
 import dkv
@@ -99,3 +100,17 @@ def test_nodes_with_and_without_tls_say_why_they_do_not_connect(launch, config, 
     other = launch("--config", plain, "--node", "n2")
     encrypted.await_log("no connection to node n2", "this server does not encrypt")
     other.await_log("no connection to node n1", "only encrypted connections")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("key", ["ed25519", "ec -pkeyopt ec_paramgen_curve:P-521", "rsa:2048"])
+def test_nodes_and_grpc_clients_may_have_other_kinds_of_keys(tmp_path, key):
+    with dkv.Cluster(2, 2, directory=tmp_path / "cluster", tls=True, plain=False) as cluster:
+        for name in ("n1", "n2", "client"):
+            names = "DNS:client" if name == "client" else f"DNS:{name},IP:127.0.0.1"
+            sign(cluster.tls, cluster.tls / name, name, names, key)
+        for node in cluster.nodes:
+            cluster.restart(node)
+        with cluster.client() as client:
+            client.put("key", b"value", write="all")
+            assert client.get("key", read="all") == b"value"

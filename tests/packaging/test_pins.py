@@ -202,6 +202,32 @@ def pypi(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return directory
 
 
+def publish_source(pypi: Path, ran: Path) -> str:
+    """Adds the source distribution of tool 0.10, whose setup.py creates `ran`; returns its hash."""
+    setup = pypi.parent / "setup.py"
+    setup.write_text(
+        f"import setuptools\nopen({str(ran)!r}, 'w').close()\n"
+        "setuptools.setup(name='tool', version='0.10')\n"
+    )
+    archive = pypi / "tool-0.10.tar.gz"
+    with tarfile.open(archive, "w:gz") as files:
+        files.add(setup, "tool-0.10/setup.py")
+    return hashlib.sha256(archive.read_bytes()).hexdigest()
+
+
+@pytest.mark.slow
+def test_a_source_distribution_runs_and_is_unpacked_only_with_its_hash(program, pypi, tmp_path):
+    sources, ran = tmp_path / "sources", tmp_path / "ran"
+    sha256 = publish_source(pypi, ran)
+    program.PINS.write_text(f"sdist tool 0.10 {'0' * 64}\n")
+    with pytest.raises(SystemExit):
+        program.fetch(sources, ["tool"])
+    assert not ran.exists() and not list(sources.iterdir())
+    program.PINS.write_text(f"sdist tool 0.10 {sha256}\n")
+    program.fetch(sources, ["tool"])
+    assert sorted(path.name for path in (sources / "tool").iterdir()) == [".pin", "setup.py"]
+
+
 def status_of_report(program: ModuleType, *pins: str) -> int:
     program.PINS.write_text("".join(f"{pin} {'0' * 64}\n" for pin in pins))
     try:
@@ -216,7 +242,7 @@ def test_one_command_lists_all_pins_that_are_behind(program, mirror, pypi, capsy
     mirror.publish("1.2", "1.10")
     assert status_of_report(program, "bookworm sample 1.2", "pypi tool 0.9") == 1
     assert capsys.readouterr().out == "sample 1.2 is behind 1.10\ntool 0.9 is behind 0.10\n"
-    assert status_of_report(program, "bookworm sample 1.10", "pypi tool 0.10") == 0
+    assert status_of_report(program, "bookworm sample 1.10", "sdist tool 0.10") == 0
     assert capsys.readouterr().out == "sample 1.10 is up to date\ntool 0.10 is up to date\n"
 
 

@@ -13,6 +13,12 @@ def bill_for(tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(RELEASE)
     bill = runpy.run_path(str(RELEASE / "sbom.py"))["bill"]
 
+    abseil = tmp_path / "grpcio/third_party/abseil-cpp/absl/base/config.h"
+    abseil.parent.mkdir(parents=True)
+    abseil.write_text(
+        "#define ABSL_LTS_RELEASE_VERSION 20300401\n#define ABSL_LTS_RELEASE_PATCH_LEVEL 2\n"
+    )
+
     def components(unpacked: dict[str, str]) -> dict[str, dict]:
         for name, version in unpacked.items():
             (tmp_path / name / "debian").mkdir(parents=True)
@@ -28,6 +34,9 @@ def test_the_bill_has_the_pinned_version_of_every_library(bill_for):
     found = bill_for(wanted)
     assert {name: component["version"] for name, component in found.items()} == wanted
     assert found["ziglang"]["purl"] == f"pkg:pypi/ziglang@{PINNED['ziglang']}"
+    assert found["grpcio"]["purl"] == f"pkg:pypi/grpcio@{PINNED['grpcio']}"
+    (abseil,) = found["grpcio"]["components"]
+    assert (abseil["name"], abseil["version"]) == ("abseil", "20300401.2")
 
 
 def test_the_bill_names_the_version_that_has_replaced_a_vanished_pin(bill_for):

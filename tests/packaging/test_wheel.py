@@ -315,29 +315,37 @@ def test_the_lua_of_the_wheel_hashes_whole_strings(
         assert client.command("EVAL", COUNT_UNHASHED_BYTES, 1, "key") == 0
 
 
+@pytest.mark.parametrize("confirm", [True, False])
 @pytest.mark.parametrize("fields", [1, 50_000])
 def test_a_node_does_not_keep_an_endless_header(
-    environment: Path, monkeypatch: pytest.MonkeyPatch, fields: int
+    environment: Path, monkeypatch: pytest.MonkeyPatch, fields: int, confirm: bool
 ) -> None:
     """Debian's gRPC would."""
     monkeypatch.setenv("DKV_NODE", str(elf_files(environment)[-1]))
     header = http2.field(b"name", bytes(50_000_000 // fields)) * fields
     with dkv.Cluster(1) as cluster, cluster.client() as client:
         with contextlib.closing(http2.Connection(cluster.address("n1"))) as connection:
+            if confirm:
+                connection.confirm_settings()
             assert not connection.send_without_end(header)
         client.put("key", b"value")
 
 
+@pytest.mark.parametrize("confirm", [True, False])
 @pytest.mark.parametrize("cancel", [True, False])
-def test_a_node_closes_a_connection_that_floods_it_with_calls(
-    environment: Path, monkeypatch: pytest.MonkeyPatch, cancel: bool
+def test_a_node_does_not_keep_a_flood_of_calls(
+    environment: Path, monkeypatch: pytest.MonkeyPatch, cancel: bool, confirm: bool
 ) -> None:
     """Debian's gRPC would keep them all. They are more bytes than the kernel buffers."""
     monkeypatch.setenv("DKV_NODE", str(elf_files(environment)[-1]))
     with dkv.Cluster(1) as cluster, cluster.client() as client:
         with contextlib.closing(http2.Connection(cluster.address("n1"))) as connection:
-            assert not connection.flood("/dkv.v1.KV/Get", 200_000, cancel=cancel)
-        client.put("key", b"value")
+            if confirm:
+                connection.confirm_settings()
+            is_open = connection.flood("/dkv.v1.KV/Get", 200_000, cancel=cancel)
+            if is_open and not cancel:
+                connection.await_reset()  # the calls beyond the limit are refused
+            client.put("key", b"value")
         assert peak_mib(cluster.pid("n1")) < 150
 
 

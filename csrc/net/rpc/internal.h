@@ -11,8 +11,8 @@
 #include "ring/cluster_map.h"
 #include "rpc/rpc.h"
 
-/* dkv works with gRPC 1.51, which Debian and the wheels have, and with current versions. Those have
- * one more header, log through abseil, and always check deadlines. */
+/* dkv works with gRPC 1.51, which Debian has, and with current versions, as in the wheels. Those
+ * have one more header, log through abseil, and always check deadlines. */
 #if __has_include(<grpc/credentials.h>)
 #include <grpc/credentials.h>
 #define DKV_GRPC_IS_RECENT

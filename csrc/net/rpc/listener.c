@@ -31,7 +31,7 @@
  *
  * gRPC gets the connections through a C++ object (dkv_rpc_fd_handler), because its C function for
  * open connections cannot encrypt. The object is private to gRPC, but has the same layout in 1.51
- * and 1.83. */
+ * and 1.86. */
 #include <assert.h>
 #include <errno.h>
 #include <grpc/grpc_posix.h>

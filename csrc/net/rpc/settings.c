@@ -71,7 +71,7 @@ static int compare(void *a, void *b) {
 static const grpc_arg_pointer_vtable borrowed = {same, keep, compare};
 
 /* Clients keep further calls until one has ended. A client can evade this limit by cancelling each
- * call at once (CVE-2023-44487), unless gRPC is recent or has release/parsing.patch. */
+ * call at once (CVE-2023-44487), unless gRPC is recent. */
 #define CALLS_PER_CONNECTION 1024
 
 grpc_server *dkv_rpc_serve(size_t memory_max, dkv_rpc_fd_handler **tls) {

@@ -8,7 +8,7 @@
  *
  * Receiving. Becoming ready for another message costs a packet (a WINDOW_UPDATE), which wakes the
  * peer, unless the stream has sent something since the last message: the update then travels with
- * it. (In the wheels, gRPC sends fewer of these packets: csrc/release/flow_control.patch.) So the
+ * it. (A current gRPC, as in the wheels, sends fewer of these packets than gRPC 1.51.) So the
  * stream does not become ready before the answers to the last message are sent: that is at the next
  * poll or, if the caller knows that these are all answers (dkv_rpc_stream_flush_and_receive), in
  * the same batch. This saves at least a fifth of the CPU time of a single get. On a busy stream,
