@@ -13,7 +13,7 @@ def members_of(nodes: int | Nodes) -> list[Member]:
     return _members_of([f"n{i + 1}" for i in range(nodes)] if _is_count(nodes) else nodes)
 
 
-def first_ring(nodes: int | Nodes, replication: int | None, teams: bool | None) -> Ring:
+def first_ring(nodes: int | Nodes, replication: int | None, teams: bool) -> Ring:
     """The ring that these arguments ask for. They take precedence over a ring in `nodes`."""
     if isinstance(nodes, Ring):
         if replication in (None, nodes.replication) and (nodes.teams or not teams):
@@ -21,7 +21,7 @@ def first_ring(nodes: int | Nodes, replication: int | None, teams: bool | None) 
         replication = nodes.replication if replication is None else replication
     members = members_of(nodes)
     copies = _usual_replication(members) if replication is None else replication
-    return Ring(members, copies, teams=bool(teams))
+    return Ring(members, copies, teams=teams)
 
 
 def without_tokens(members: Iterable[Member]) -> list[Member]:

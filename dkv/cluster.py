@@ -123,7 +123,7 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
         nodes: int | Nodes | None = None,
         replication: int | None = None,
         *,
-        teams: bool | None = None,
+        teams: bool = False,
         directory: str | os.PathLike[str] | None = None,
         keep: bool = False,
         port: int = 0,

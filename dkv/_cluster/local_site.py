@@ -53,7 +53,7 @@ class LocalSite(Site[Process]):
         replication: int | None,
         directory: Directory | None,
         port: int,
-        teams: bool | None = None,
+        teams: bool = False,
     ) -> None:
         super().__init__(setup)
         self._program = node_program.path()
@@ -202,7 +202,7 @@ class LocalSite(Site[Process]):
 def _wanted_members(
     nodes: int | Nodes | None,
     replication: int | None,
-    teams: bool | None,
+    teams: bool,
     directory: Directory | None,
 ) -> tuple[Sequence[Member], int, bool]:
     """The members, replication and teams. Without `nodes`, the directory's last members."""

@@ -68,7 +68,7 @@ class Wish:
     wheel: Directory | None = None
     starts: bool = True
     """Whether opening the directory may start nodes."""
-    teams: bool | None = None
+    teams: bool = False
     """Whether a new cluster has teams."""
     setup: Callable[[Mapping[str, Any]], Setup] = lambda former: Setup()
     """The other arguments, given the settings that the cluster has."""

@@ -331,7 +331,7 @@ def _refuse_dots(member: Member) -> None:
         raise InvalidArgumentError(f"{member.id!r} cannot name a directory: choose another id")
 
 
-def wanted_ring(nodes: int | Nodes, replication: int | None, teams: bool | None) -> Ring:
+def wanted_ring(nodes: int | Nodes, replication: int | None, teams: bool) -> Ring:
     """The ring that the arguments of `Cluster` ask for."""
     ring = first_ring(nodes, replication, teams)
     for member in ring.members:
