@@ -211,7 +211,8 @@ class Connection:
 
 
 def _is_simulated(client: Any) -> bool:
-    return hasattr(type(client._native), "connect_port")
+    blocking = getattr(client, "_client", client)  # an asyncio client has one
+    return hasattr(type(blocking._native), "connect_port")
 
 
 def members_with_port(client: Any) -> list[Any]:
