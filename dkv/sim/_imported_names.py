@@ -25,8 +25,8 @@ def _is_own(name: str, module: Any) -> bool:
 
 @functools.lru_cache(maxsize=1)
 def _own_modules(_: int) -> list[str]:
-    """The argument is the number of all modules."""
-    modules = [one for one in sys.modules.copy().items() if isinstance(one[1], type(sys))]
+    """The argument is the number of all modules. cffi's libraries only pretend to be some."""
+    modules = [one for one in sys.modules.copy().items() if issubclass(type(one[1]), type(sys))]
     return [name for name, module in modules if _is_own(name, module)]
 
 

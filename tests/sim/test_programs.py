@@ -10,6 +10,7 @@ import queue
 import random
 import secrets
 import socket
+import sys
 import threading
 import time
 import uuid
@@ -302,6 +303,15 @@ def test_clocks_and_random_numbers_follow_the_seed():
     first, other = observe(1), observe(2)
     assert first == observe(1)
     assert all(a != b for a, b in zip(first[2:], other[2:], strict=True))
+
+
+def test_an_object_may_pretend_to_be_a_module(monkeypatch):
+    class Library:  # like those of cffi
+        __slots__ = ()
+        __class__ = type(sys)
+
+    monkeypatch.setitem(sys.modules, "library", Library())
+    assert not dkv.sim.explore(lambda _: sleep(1), 1)
 
 
 def test_everything_is_real_again_after_an_exception():
