@@ -15,7 +15,6 @@ import threading
 
 import anyio.from_thread
 import anyio.to_thread
-import joblib
 import pytest
 import redis
 
@@ -211,6 +210,8 @@ def test_multiprocessing_gets_an_error(real, cluster3, method):
 
 @pytest.mark.slow
 def test_older_pools_of_processes_get_an_error_and_work_afterwards(real, cluster3):
+    import joblib
+
     context, address = multiprocessing.get_context("spawn"), cluster3.address("n1")
     with (
         context.Pool(1) as pool,
