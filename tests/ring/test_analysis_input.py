@@ -165,7 +165,8 @@ def test_runs_of_lines_give_the_same_rows_notes_and_errors_as_single_lines(monke
     def outcome(text):
         reading, rows = Reading("key"), []
         try:
-            for number, n, cells in _imports.read(io.BytesIO(text), reading, _tables.cells):
+            lines = list(_imports._lines(io.BytesIO(text), "utf-8"))
+            for number, n, cells in _tables.cells(lines, [], reading):
                 width = len(cells) // n
                 rows += [(number + i, cells[i * width : (i + 1) * width]) for i in range(n)]
                 counts.add(n)
