@@ -38,7 +38,7 @@ from dkv._placement import recipe
 from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, LockedError, PreconditionError
 from dkv.new_config import PLAIN_DISTANCE
-from dkv.ring import Member, Nodes, Ring
+from dkv.ring import Member, Nodes, Ring, _usual_replication
 
 NODES = 5
 
@@ -209,6 +209,19 @@ def _wanted_members(
     if nodes is None and (former := description_in(directory)):
         with contextlib.suppress(ValueError, TypeError, LookupError):  # it is refused later
             return members_in(former["nodes"]), replication or former["replication"], False
+    if isinstance(nodes, Ring) and replication is None:
+        replication = _former_default(nodes, directory)
     ring = wanted_ring(NODES if nodes is None else nodes, replication, teams)
     members, has_teams = recipe(ring)
     return members, ring.replication, has_teams
+
+
+def _former_default(ring: Ring, directory: Directory | None) -> int | None:
+    """Up to 0.6.0, a cluster had the default replication whatever its ring said. Its directory
+    must still open with that ring."""
+    usual, former = _usual_replication(ring.members), description_in(directory) or {}
+    if ring.teams or ring.replication == usual or former.get("replication") != usual:
+        return None
+    if former.get("nodes") == described(ring.members):
+        warn(f"{directory} keeps its {usual} copies, although the ring has {ring.replication}")
+    return usual

@@ -84,6 +84,15 @@ def test_a_directory_keeps_the_tokens_through_starts_and_changes(tmp_path):
         assert client.get("key") == b"value"
 
 
+def test_a_directory_that_0_6_made_from_a_ring_keeps_its_three_copies(tmp_path):
+    with dkv.Cluster(4, directory=tmp_path) as cluster, cluster.client() as client:
+        client.put("key", b"value")
+    with pytest.warns(RuntimeWarning, match="keeps its 3 copies"):
+        cluster = dkv.Cluster(Ring(4, 2), directory=tmp_path)
+    with cluster, cluster.client() as client:
+        assert client.get("key") == b"value" and client.ring.replication == 3
+
+
 def test_a_directory_with_teams_refuses_a_ring_without(tmp_path):
     dkv.Cluster(2, 1, teams=True, directory=tmp_path).close()
     with pytest.raises(dkv.PreconditionError, match="2 nodes in teams"):
