@@ -28,7 +28,7 @@ $(OUT)/openssl/libssl.a: $(call pins,openssl)
 GRPC := $(SRC)/grpcio
 UNITS := $(shell sed -n 's/^\[\(.*\)\]$$/\1/p' $(HERE)/grpc.txt)
 GRPC_OBJS := $(UNITS:%=$(OUT)/units/%.o)
-CHANGED := $(OUT)/hpack_parser.o $(OUT)/ssl_transport_security.o
+CHANGED := $(addprefix $(OUT)/,hpack_parser.o memory_quota.o ssl_transport_security.o)
 C_FLAGS := $(LIBRARY_FLAGS) -pthread $(addprefix -I$(GRPC)/,. include src/core/ext/upb-gen \
     src/core/ext/upbdefs-gen $(addprefix third_party/,abseil-cpp address_sorting/include upb \
     utf8_range xxhash)) -I$(SRC)/zlib -I$(SRC)/openssl/include -I$(OUT)/openssl/include

@@ -31,6 +31,8 @@ void SecurityRegisterHandshakerFactories(Builder*);
 void BuildCoreConfiguration(Builder* builder) {
   ChannelInit::Builder* filters = builder->channel_init();
   grpc_event_engine::experimental::RegisterEventEngineChannelArgPreconditioning(builder);
+  builder->channel_args_preconditioning()->RegisterStage(
+      [](ChannelArgs args) { return args.Set(GRPC_ARG_ENABLE_RETRIES, false); });
   RegisterEndpointInfoHandshaker(builder);
   RegisterTCPConnectHandshaker(builder);
   RegisterChttp2Transport(builder);

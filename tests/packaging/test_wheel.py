@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from importlib.metadata import distribution
 from pathlib import Path
 
+import grpc
 import http2
 import machines
 import pytest
@@ -347,6 +348,19 @@ def test_a_node_does_not_keep_a_flood_of_calls(
                 connection.await_reset()  # the calls beyond the limit are refused
             client.put("key", b"value")
         assert peak_mib(cluster.pid("n1")) < 150
+
+
+def test_a_message_above_the_memory_limit_locks_nobody_out(
+    environment: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without memory_quota.patch, gRPC refuses all calls for some seconds afterwards."""
+    monkeypatch.setenv("DKV_NODE", str(elf_files(environment)[-1]))
+    with dkv.Cluster(1) as cluster, grpc.insecure_channel(cluster.address("n1")) as channel:
+        check = channel.unary_unary("/grpc.health.v1.Health/Check")
+        with pytest.raises(grpc.RpcError) as caught:
+            check(bytes(640_000_000))
+        assert caught.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
+        assert check(b"") == b"\x08\x01"  # SERVING
 
 
 def test_the_wheel_runs_on_a_machine_with_nothing_but_python(
