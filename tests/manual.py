@@ -23,7 +23,8 @@ import support
 from dkv import cli, new_config
 
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-INSTALLS = ("make ", ". .venv/", "pip install ")  # these have run before any test
+# These have run before any test, or have their own in tests/packaging.
+INSTALLS = ("make ", ". .venv/", "pip install ", "DKV_PORTABLE=1 pip install ")
 VARIABLES = ("DKV_CONNECT", "DKV_TLS", "DKV_USER", "DKV_PASSWORD", "DKV_PASSWORD_FILE")
 
 
