@@ -167,7 +167,12 @@ def test_a_threatening_backlog_is_purged_without_a_dead_node(tmp_path):
         wait_until(lambda: tombstones(client) == [None, 0, 0], lambda: str(client.status()))
         assert left_behind(client) == {"n1"}
         assert "purged without n1" in run_dkv(cluster, "status")[1]
-        assert [list(one.nodes) for one in client.doctor() if one.check == "deletions"] == [["n1"]]
+
+        def findings() -> list[list[str]]:
+            """Until a slow round of purging has ended, there is a second one."""
+            return [list(one.nodes) for one in client.doctor() if one.check == "deletions"]
+
+        wait_until(lambda: findings() == [["n1"]], lambda: str(client.doctor()))
         assert cluster.logs("n2").count("node n1 is left behind") == 1
         await_return(cluster, client)
 

@@ -160,3 +160,26 @@ def test_submit_refuses_what_it_cannot_do():
         with pytest.raises(error, match=text):
             world.submit(*arguments, **options)
     assert not world.history
+
+
+def test_deletions_wait_for_a_node_that_was_left_behind_only_if_purging_stops():
+    def awaited_after_deleting(key):
+        world.delete(key, write="one", via="n2")
+        awaited = set()
+        for _ in range(600):
+            world.run(seconds=1)
+            awaited.add(world.status()["n2"].deletions_wait_for)
+        return awaited - {""}
+
+    world = World(3, in_sync=True, trace=False)
+    for key in "abc":
+        world.put(key, b"value")
+    world.kill("n1")
+    world.run(seconds=10)
+    for node in "n2", "n3":
+        world.declare_lost("n1", to=node)
+    awaited_after_deleting("a")
+    assert not awaited_after_deleting("b")
+    assert world.status()["n2"].tombstones == 0
+    world.kill("n3")
+    assert awaited_after_deleting("c") == {"n1"}

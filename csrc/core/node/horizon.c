@@ -222,6 +222,7 @@ static void note_awaited(dkv_node *node, const dkv_moment *at) {
     dkv_absence_note_away(node, at);
     if (horizon->awaited != awaited) horizon->awaited_ns = at->now_ns;
     horizon->awaited = awaited;
+    if (horizon->seen_ns <= node->absences.passed_ns) horizon->resumed_ns = at->now_ns;
     horizon->seen_ns = at->now_ns;
 }
 
@@ -396,8 +397,9 @@ void dkv_horizon_status(const dkv_node *node, dkv_node_status *out) {
     if (horizon->epoch != dkv_map_of(node)->epoch) return;
     if (horizon->awaited < 0 || delay_ns < part_of_age(node, ATTEMPTS)) return;
     if (dkv_trust_is_left(&node->trust, (uint16_t)horizon->awaited)) {
-        delay_ns = horizon->seen_ns - node->absences.passed_ns; /* unless the passes have stopped */
-        if (delay_ns < part_of_age(node, 1)) return;
+        /* Nothing waits for such a member, unless the passes have stopped. */
+        delay_ns = horizon->seen_ns - horizon->resumed_ns;
+        if (horizon->seen_ns <= node->absences.passed_ns || delay_ns < part_of_age(node, 1)) return;
     }
     out->deletions_delay_ms = (uint64_t)delay_ns / 1000000;
     out->deletions_wait_for = (uint16_t)horizon->awaited;

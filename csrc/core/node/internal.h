@@ -147,6 +147,7 @@ typedef struct dkv_horizon {
     int64_t begun_ns;   /* when this node began to ask for the closed time as the driver */
     int64_t awaited_ns; /* since when it waits for this member */
     int64_t seen_ns;    /* the last tick */
+    int64_t resumed_ns; /* the first tick since the horizon has last passed absentees */
     bool is_wanted;     /* some member has tombstones, or the driver has begun */
     int64_t next_ns;
     uint64_t question; /* the id of what absence.c asks the members as the driver; 0: nothing */
