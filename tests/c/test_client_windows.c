@@ -101,10 +101,12 @@ static void single_writes_take_turns_with_bulk_calls(void) {
     end();
 }
 
-/* If nothing completes, the writes in line fail as busy. They were never sent. */
+/* If nothing completes, the writes in line fail as busy. They were never sent. The client connects
+ * first, because a new session is a sign of life, which allows a second round (rule 9). */
 static void the_line_fails_when_nothing_completes(void) {
     begin();
-    prepare(MANY, DKV_OP_PUT, true, SHORT_MS);
+    prepare(MANY, DKV_OP_PUT, true, 4 * SHORT_MS);
+    CHECK(get(keys[0]).err == DKV_OK);
     set_moods(SILENT);
     start(MANY);
     CHECK(dkv_client_wait(client, ops, MANY, LONG_MS));
