@@ -1,7 +1,9 @@
 """The client for asyncio."""
 
 import asyncio
+import contextlib
 import itertools
+import selectors
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any
@@ -192,3 +194,26 @@ def test_connect_can_be_awaited(cluster3: dkv.Cluster) -> None:
             await dkv.aio.connect("127.0.0.1:1")
 
     asyncio.run(test())
+
+
+@pytest.mark.parametrize("plain", [True, False], ids=["client port", "gRPC"])
+def test_an_idle_client_lets_the_event_loop_sleep(plain: bool) -> None:
+    class Selector(selectors.DefaultSelector):
+        turns = 0
+
+        def select(self, timeout=None):
+            self.turns += 1
+            return super().select(timeout)
+
+    async def test(cluster: dkv.Cluster) -> None:
+        async with dkv.aio.connect(cluster) as db:
+            await db.put("key", b"value")
+            selector.turns = 0
+            await asyncio.sleep(0.2)
+            assert selector.turns < 20
+            assert await db.get("key") == b"value"
+
+    selector = Selector()
+    loop = asyncio.SelectorEventLoop(selector)
+    with dkv.Cluster(1, plain=plain) as cluster, contextlib.closing(loop):
+        loop.run_until_complete(test(cluster))

@@ -312,7 +312,8 @@ int64_t dkv_client_turn(dkv_client *client, bool receives, void (*collect)(void 
     if (receives) dkv_client_receive(client);
     if (collect) collect(user);
     int64_t due_ns = dkv_client_due(client);
-    int64_t transport_ns = dkv_transport_due(&client->transport);
+    bool awaits_answers = !list_is_empty(&client->batches) || client->asks_map;
+    int64_t transport_ns = dkv_transport_due(&client->transport, awaits_answers);
     dkv_client_unlock(client);
     return transport_ns < due_ns ? transport_ns : due_ns;
 }

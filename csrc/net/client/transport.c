@@ -60,8 +60,8 @@ static void poll_both(dkv_transport *transport, int64_t until_ns) {
 void dkv_transport_poll(dkv_transport *transport, int64_t until_ns) {
     if (!transport->grpc_loop) {
         dkv_native_loop_poll(transport->native, until_ns);
-    } else if (dkv_native_loop_is_used(transport->native)) {
-        poll_both(transport, until_ns);
+    } else if (dkv_native_loop_is_used(transport->native) || until_ns == 0) {
+        poll_both(transport, until_ns); /* or a wake would leave dkv_transport_fd readable */
     } else {
         transport->grpc->loop_poll(transport->grpc_loop, until_ns, EVENTS_MAX);
     }
@@ -71,8 +71,8 @@ int dkv_transport_fd(const dkv_transport *transport) {
     return dkv_native_loop_fd(transport->native);
 }
 
-int64_t dkv_transport_due(const dkv_transport *transport) {
-    if (transport->grpc_loop) return dkv_monotonic_ns() + TURN_NS;
+int64_t dkv_transport_due(const dkv_transport *transport, bool awaits_answers) {
+    if (transport->grpc_loop && awaits_answers) return dkv_monotonic_ns() + TURN_NS;
     return dkv_native_loop_due(transport->native);
 }
 

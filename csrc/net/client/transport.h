@@ -51,7 +51,7 @@ void dkv_transport_spare_grpc(dkv_transport *transport);
 int dkv_transport_fd(const dkv_transport *transport);
 
 /* When to poll in any case, on the monotonic clock; INT64_MAX: never. */
-int64_t dkv_transport_due(const dkv_transport *transport);
+int64_t dkv_transport_due(const dkv_transport *transport, bool awaits_answers);
 
 /* In the child of a fork: see dkv_native_loop_abandon. */
 void dkv_transport_abandon(dkv_transport *transport);
