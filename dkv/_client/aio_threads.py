@@ -4,8 +4,9 @@ import asyncio
 import contextlib
 import itertools
 import sys
+import threading
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
-from concurrent import futures  # its thread pool cannot load after the main thread has ended
+from concurrent import futures
 from typing import Any, TypeVar
 
 from dkv._client.encoding import VALUE_MAX
@@ -38,12 +39,20 @@ def event_loop() -> asyncio.AbstractEventLoop:
 
 
 async def in_thread(function: Callable[[], Result]) -> Result:
-    """With `asyncio.to_thread`, a call would wait behind others, however short its timeout is."""
-    executor = futures.ThreadPoolExecutor(1, "dkv")
-    try:
-        return await event_loop().run_in_executor(executor, function)
-    finally:
-        executor.shutdown(wait=False)
+    """With `asyncio.to_thread`, a call would wait behind others, however short its timeout is, and
+    the process could not exit before a cancelled call has ended."""
+    result: futures.Future[Result] = futures.Future()
+
+    def work() -> None:
+        if result.set_running_or_notify_cancel():
+            try:
+                result.set_result(function())
+            except BaseException as error:
+                result.set_exception(error)
+
+    awaited = asyncio.wrap_future(result, loop=event_loop())
+    threading.Thread(target=work, name="dkv", daemon=True).start()
+    return await awaited
 
 
 def _page_of(items: Iterator[Any]) -> list[Any]:

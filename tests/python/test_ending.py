@@ -70,6 +70,16 @@ def work():
 for _ in range(3): in_thread(work, daemon=True)
 time.sleep(0.1)
 """,
+    "cancelled calls of the asyncio client that would take long": """
+import asyncio, contextlib, dkv.aio
+silent = socket.create_server(("127.0.0.1", 0))
+async def main():
+    unanswered = dkv.aio.connect(f"127.0.0.1:{silent.getsockname()[1]}", timeout=3600)
+    for call in unanswered.get("key"), dkv.aio.connect(address).top(3600):
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(call, 0.2)
+asyncio.run(main())
+""",
     "a client closed late in the interpreter's shutdown": """
 class Late:
     client = dkv.connect(address)
