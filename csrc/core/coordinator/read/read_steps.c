@@ -124,8 +124,8 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
                    const char *why) {
     char names[NAMES_TEXT], detail[DKV_DETAIL_MAX];
     bool has_commands = q->r.to.callee && q->r.to.callee->stands_for_client;
-    if (err == DKV_ERR_UNAVAILABLE && q->met_shortage && has_commands) {
-        err = DKV_ERR_BUSY;
+    if (err == DKV_ERR_UNAVAILABLE && q->met_shortage) {
+        if (has_commands) err = DKV_ERR_BUSY;
         why = "replicas lack the memory to send so many values at the moment: try again";
     }
     /* Name the replicas that prevented the answer. At the deadline these are all that have not
