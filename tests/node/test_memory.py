@@ -4,6 +4,7 @@ import contextlib
 import re
 import select
 import socket
+import time
 from pathlib import Path
 
 import http2
@@ -26,6 +27,14 @@ def connect(stack: contextlib.ExitStack, cluster: dkv.Cluster) -> http2.Connecti
     return stack.enter_context(contextlib.closing(http2.Connection(cluster.address("n1"))))
 
 
+def await_last_get(client: dkv.Client, least: int) -> None:
+    """Waits until the node has taken at least so many gets, and takes no more."""
+    wait_for_status(client, "n1", lambda status: status.gets >= least)
+    before = None
+    while before != (before := client.status()["n1"].gets):
+        time.sleep(0.5)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("path", "connections", "gets"), [("Get", 2, 400), ("Session", 60, 40)])
 def test_unread_replies_have_a_limit(path, connections, gets):
@@ -39,7 +48,9 @@ def test_unread_replies_have_a_limit(path, connections, gets):
                     connection.call("/dkv.v1.KV/Get", http2.get_request(b"large"))
             else:
                 connection.call("/dkv.v1.KV/Session", http2.get_batch(b"large", gets))
-        wait_for_status(client, "n1", lambda status: status.gets >= connections * gets // 2)
+        # A session's gets wait for its replies, and those that wait when it is closed never run.
+        least = connections * gets // 2 if path == "Get" else (256 << 20) // VALUE_BYTES
+        await_last_get(client, least)
         assert client.get("large", timeout=PATIENCE_S) == bytes(VALUE_BYTES)
         assert resident_mib(cluster.pid("n1")) < MOST_MIB
         if path == "Session":
