@@ -21,7 +21,7 @@ PINNED = support.ROOT / "build/wheels/sources"
 TESTS = ["python", "ring", "sim", "node", "cluster", "foreign", "redis"]
 # These read or compile the source of the package, or need other programs or a newer glibc.
 LEFT_OUT = ["python/test_types.py", "sim/test_campaigns.py", "node/test_installation.py"]
-LEFT_OUT += ["foreign/test_go.py", "python/test_leaks.py"]
+LEFT_OUT += ["foreign/test_go.py", "python/test_leaks.py", "cluster/test_vanished_nodes.py"]
 LEFT_OUT += ["python/test_errors.py::test_importing_source_that_is_not_compiled_says_what_to_do"]
 LEFT_OUT += ["redis/test_redis_differential.py::test_so_are_the_events_of_every_command"]
 DEPENDENCIES = ["click", "rich"]
@@ -29,7 +29,7 @@ PROJECT = tomllib.loads((support.ROOT / "pyproject.toml").read_text())["project"
 EXTRAS = PROJECT["optional-dependencies"]
 TEST_DEPENDENCIES = [
     one
-    for extra in ("backup", "bench", "quick", "test", "viz")
+    for extra in ("backup", "bench", "deploy", "parquet", "quick", "test", "types", "viz")
     for one in EXTRAS[extra]
     if not one.startswith("dkv")
 ]

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import operator
 import pickle
 from pathlib import Path
 
@@ -257,15 +258,12 @@ def test_the_clients_of_a_world_cannot_leave_it(client3):
 # ---- real workers ----
 
 
-def visit(client, mapping):
-    mapping["visited"] = True
-    return client.increment("visits of workers")
-
-
 def test_a_spawned_process_uses_a_client_and_a_mapping(client3):
     mapping = client3.mapping("spawn:", codec="json")
     with pools.pool("spawn") as run:
-        assert run(visit, client3, mapping) == 1 and mapping["visited"] is True
+        run(operator.setitem, mapping, "visited", True)
+        assert run(operator.methodcaller("increment", "visits of workers"), client3) == 1
+    assert mapping["visited"] is True
 
 
 # Functions of a script travel by value, together with the global variables that they use.

@@ -333,7 +333,7 @@ def test_the_client_is_unwrapped_when_its_worlds_are_gone():
     del world
     gc.collect()
     assert gone() is None
-    if not any(isinstance(one, World) for one in gc.get_objects()):
+    if not any(issubclass(type(one), World) for one in gc.get_objects()):
         assert not hasattr(dkv.Client.put, "__wrapped__")
 
 
