@@ -7,6 +7,7 @@ import queue
 import random
 import threading
 import time
+import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -21,6 +22,7 @@ from dkv.sim._scheduler import NS, Actor
 WALL_START_S = 1_700_000_000  # as in csrc/simulator/sim/world.c
 MONOTONIC_START_S = 100_000
 """Programs take 0 for a time long ago."""
+UUID_EPOCH_TICKS = 0x01B21DD213814000  # from 1582 to 1970, in units of 100 ns
 
 
 def _clocks() -> Iterator[Patch]:
@@ -65,6 +67,15 @@ def _randomness() -> Iterator[Patch]:
     def seed(_: Actor, real: Any, generator: Any, a: Any = None, version: int = 2) -> None:
         real(generator, os.urandom(32) if a is None else a, version)
 
+    def uuid1(_: Actor, __: Any, node: Any = None, clock_seq: Any = None) -> uuid.UUID:
+        """The original asks libuuid, or remembers the time of the previous call."""
+        ticks, drawn = time.time_ns() // 100 + UUID_EPOCH_TICKS, uuid.uuid4()
+        sequence = drawn.clock_seq if clock_seq is None else clock_seq & 0x3FFF
+        stamp = ticks & 0xFFFFFFFF, ticks >> 32 & 0xFFFF, ticks >> 48
+        place = drawn.node if node is None else node
+        return uuid.UUID(fields=(*stamp, *divmod(sequence, 256), place), version=1)
+
+    yield uuid, "uuid1", for_actors(uuid1)
     yield importlib.import_module("importlib._bootstrap"), "_find_and_load", for_actors(importing)
     yield os, "urandom", drawn("bytes", "randbytes")
     yield random, "_urandom", drawn("bytes", "randbytes")  # for `secrets` and `SystemRandom`

@@ -288,7 +288,7 @@ def test_actors_end_quietly_with_the_block(caplog):
 
 def draw():
     numbers = random.random(), random.choice(range(10**9)), random.Random().random()
-    return *numbers, os.urandom(4), secrets.token_hex(), uuid.uuid4()
+    return *numbers, os.urandom(4), secrets.token_hex(), uuid.uuid4(), uuid.uuid1()
 
 
 def test_clocks_and_random_numbers_follow_the_seed():
