@@ -17,6 +17,7 @@ import threading
 import weakref
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, ProcessPoolExecutor, ThreadPoolExecutor
+from multiprocessing import popen_fork
 from multiprocessing.process import BaseProcess
 from typing import Any
 
@@ -170,6 +171,7 @@ def _processes() -> Iterator[Patch]:
     yield os, "system", _for_programs(system)
     yield os, "fork", _for_programs(_refuse)
     yield BaseProcess, "start", _for_programs(_refuse)
+    yield popen_fork.Popen, "__init__", _for_programs(_refuse)  # if `start` was bound earlier
 
 
 _FENCE = Patches(

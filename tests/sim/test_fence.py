@@ -101,6 +101,7 @@ def test_work_for_an_older_event_loop_stays_fenced_in_after_the_world(real):
         await ended.wait()
         real.increment("leak")
 
+    gc.collect()  # of an earlier test's work, which holds the fence
     before = threading.Thread.start
     with anyio.from_thread.start_blocking_portal() as portal:
         ended = portal.call(asyncio.Event)
