@@ -176,17 +176,19 @@ def _world_for(user: Any, method: str) -> "World | None":
     return world_of(found) or (actor.world() if actor and not actor.imports else None)
 
 
-def _next_item(logged: _Logged, method: Any, user: Any) -> Any:
-    """If Ctrl-C comes while the log gets an item, the next call returns that item."""
-    unread = vars(user).setdefault("_unread_in_world", [])
+def _unread(logged: _Logged, method: Any, user: Any) -> list[Any]:
+    """A list with the next item, which stays there if Ctrl-C comes before the program has it."""
+    unread: list[Any] = vars(user).setdefault("_unread_in_world", [])
 
     def take() -> Any:
-        unread[:] = [method(user)]
+        unread.extend(map(method, [user]))  # Python 3.10 looks for signals after a plain call
+        if not unread:
+            raise StopIteration
         return unread[0]
 
-    item = unread[0] if unread else logged.run(take)
-    del unread[0]
-    return item
+    if not unread:
+        logged.run(take)
+    return unread
 
 
 def _wrapped(name: str, method: Any) -> Any:
@@ -198,7 +200,10 @@ def _wrapped(name: str, method: Any) -> Any:
             return method(user, *arguments, **options)
         logged = _Logged(world, user, name, arguments, options)
         if name == "__next__":
-            return _next_item(logged, method, user)
+            unread = _unread(logged, method, user)
+            item = unread[0]
+            del unread[0]  # unlike after `pop`, no signal is handled
+            return item
         return logged.run(functools.partial(method, user, *arguments, **options))
 
     async def call_async(user: Any, /, *arguments: Any, **options: Any) -> Any:
