@@ -195,7 +195,9 @@ def test_nodes_on_one_disk_need_room_for_each_other(tmp_path):
 
 @pytest.mark.slow
 def test_a_dead_node_can_be_removed_or_replaced(tmp_path):
-    with filled(tmp_path, 4, 3, 295) as (cluster, client):
+    with filled(tmp_path, 4, 3, 285) as (cluster, client):
+        for i in range(285, 295):  # after a burst, a node's last measurement of its disk lags
+            client.put(f"file:{i}", bytes(50_000))
         with pytest.raises(dkv.NoSpaceError):
             cluster.remove("n4")
         cluster.kill("n4")
