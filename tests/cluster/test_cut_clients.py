@@ -6,6 +6,7 @@ tests/sim/test_shared_verbs.py has the experiments that also run on a `World`.
 import asyncio
 import os
 import time
+from concurrent import futures
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -95,7 +96,7 @@ def test_a_subscription_gets_its_messages_after_the_cut(cluster, client, witness
         cluster.partition(cluster.nodes, {client}, one_way=True)
         message = pool.submit(next, news)
         assert witness.publish("news", "late") == 1
-        with pytest.raises(TimeoutError):
+        with pytest.raises(futures.TimeoutError):
             message.result(SHORT_S)
         cluster.heal()
         assert message.result(PATIENCE_S).value == b"late"

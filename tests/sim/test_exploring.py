@@ -199,6 +199,7 @@ def test_ctrl_c_ends_it_even_if_the_exception_is_dropped(where):
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="a Sweep recurses in a nested handler")
 def test_ctrl_c_at_any_point_of_a_call_leaves_the_world_and_restores_the_clocks():
     world, sleep = dkv.sim.World(1), time.sleep
     client = world.client()
