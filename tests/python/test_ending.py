@@ -74,7 +74,7 @@ time.sleep(0.1)
 import asyncio, contextlib, dkv.aio
 silent = socket.create_server(("127.0.0.1", 0))
 async def main():
-    unanswered = dkv.aio.connect(f"127.0.0.1:{silent.getsockname()[1]}", timeout=3600)
+    unanswered = dkv.aio.connect(f"127.0.0.1:{silent.getsockname()[1]}", timeout=60)
     for call in unanswered.get("key"), dkv.aio.connect(address).top(3600):
         with contextlib.suppress(asyncio.TimeoutError):
             await asyncio.wait_for(call, 0.2)
