@@ -73,7 +73,7 @@ def _randomness() -> Iterator[Patch]:
         sequence = drawn.clock_seq if clock_seq is None else clock_seq & 0x3FFF
         stamp = ticks & 0xFFFFFFFF, ticks >> 32 & 0xFFFF, ticks >> 48
         place = drawn.node if node is None else node
-        return uuid.UUID(fields=(*stamp, *divmod(sequence, 256), place), version=1)
+        return uuid.UUID(fields=(*stamp, sequence >> 8, sequence & 0xFF, place), version=1)
 
     yield uuid, "uuid1", for_actors(uuid1)
     yield importlib.import_module("importlib._bootstrap"), "_find_and_load", for_actors(importing)
