@@ -12,6 +12,7 @@ import importlib
 import inspect
 import math
 import os
+import re
 import sys
 import time
 from collections.abc import Callable
@@ -77,9 +78,17 @@ class _Cooperative:
         return method
 
 
+def _parameters(function: Any) -> list[str]:
+    """For compiled code, `inspect` would call `ast.parse`, which early versions of Python 3.11
+    cannot run in several threads at once."""
+    if text := getattr(function, "__text_signature__", None):
+        return re.findall(r"[(,]\s*(\w+)", text)
+    return list(inspect.signature(function).parameters)
+
+
 def _cooperative(function: Any) -> Callable[..., Any]:
     """Exactly those functions of the extension module that wait for nodes have a timeout."""
-    names = list(inspect.signature(function).parameters)
+    names = _parameters(function)
     if "timeout_ms" not in names:
         return cast(Callable[..., Any], function)
     timeout_at, has_many = names.index("timeout_ms"), names[0] in ("keys", "nodes")

@@ -1,6 +1,7 @@
 """The client under gevent and with the threads of asyncio, and the plugin for pytest."""
 
 import asyncio
+import inspect
 import os
 import re
 import subprocess
@@ -13,6 +14,8 @@ from processes import PATIENCE_S
 
 import dkv
 import support
+from dkv import _net
+from dkv._client.gevent import _parameters
 
 GEVENT = """
 from gevent import monkey
@@ -193,3 +196,10 @@ for name in names:
     assert getattr(importlib.import_module("dkv"), name).__name__ == f"dkv.{name}"
 """
     python("-c", code)
+
+
+def test_gevent_finds_the_parameters_of_the_native_client():
+    methods = [one for name, one in vars(_net.Client).items() if not name.startswith("_")]
+    for function in _net.Client, *filter(callable, methods):
+        expected = [name for name in inspect.signature(function).parameters if name != "self"]
+        assert [name for name in _parameters(function) if name != "self"] == expected
