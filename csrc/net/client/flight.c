@@ -681,17 +681,26 @@ static void note_silent(flight *f) {
     }
 }
 
+/* How long the target of `a` may be silent before it is a suspect. A bulk call keeps nodes busy on
+ * purpose (rule 3 of window.h). If its writes left a node that is only slow, their next coordinator
+ * would wait for the same replicas, and would have to open links to them first. */
+static int64_t allowed_silence_ns(const dkv_client *client, const flight *f, const attempt *a) {
+    if (is_prompt_read(f)) return client->hedge_ns;
+    bool is_patient = f->needs_all && f->op->is_bulk && a->target->lanes[a->lane].accepted;
+    return is_patient && f->time_ns / 2 > client->silence_ns ? f->time_ns / 2 : client->silence_ns;
+}
+
 static void suspect_silent(const dkv_client *client, const flight *f, int64_t now_ns) {
     for (unsigned i = 0; i < DKV_REPLICATION_MAX; i++) {
         const attempt *a = &f->attempts[i];
-        bool is_early =
-            now_ns - a->since_ns < (is_prompt_read(f) ? client->hedge_ns : client->silence_ns);
+        if (!a->target) continue;
+        bool is_early = now_ns - a->since_ns < allowed_silence_ns(client, f, a);
         if (is_early && now_ns < f->deadline_ns) continue;
-        if (a->target && a->sent && is_wait(f)) { /* its silence means nothing until the timeout */
+        if (a->sent && is_wait(f)) { /* its silence means nothing until the timeout */
             if (now_ns >= f->deadline_ns) a->target->fails_waits_ns = now_ns + FAILS_WAITS_NS;
             continue;
         }
-        if (a->target) dkv_client_target_suspect(a->target, a->since_ns, now_ns);
+        dkv_client_target_suspect(a->target, a->since_ns, now_ns);
     }
 }
 
@@ -774,7 +783,7 @@ static void advance_write(dkv_client *client, flight *f, int64_t now_ns) {
         if (stuck) take_back_passed(f, false, now_ns);
         if (!stuck || dkv_client_is_overloaded(t, now_ns) || choose(f, now_ns) < 0) {
             set_timer(client, f,
-                      a->sent && now_ns - a->since_ns >= client->silence_ns
+                      a->sent && now_ns - a->since_ns >= allowed_silence_ns(client, f, a)
                           ? f->deadline_ns
                           : now_ns + first_wait(client, f, t));
             return;
