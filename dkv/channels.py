@@ -37,6 +37,7 @@ _NAME_MAX = 1024
 _LOOK_S = 0.2
 """A subscription that waits looks so often whether it was closed."""
 
+_BEGIN_S = 2.0  # a node may wait for a silent peer before it confirms a subscription
 _PING_S = 1.0
 """After this silence it asks its node for a sign of life, and waits for the client's timeout."""
 
@@ -190,6 +191,8 @@ class _Shared(Unpicklable, Generic[_Item]):
             connection.close()
 
     async def _begin(self, connection: Connection, deadline: float) -> None:
+        """If the node hangs after its greeting, another one needs time too."""
+        deadline = min(deadline, time.monotonic() + max(self._owner.timeout_s / 2, _BEGIN_S))
         for command, names in self._names.items():
             if names:
                 await connection.send([command, *names], deadline)

@@ -23,7 +23,10 @@ from dkv._client.routes import Dial
 from dkv._client.sockets import NODE_NAME, OTHER_NAME, tls_context
 
 GREETING_S = 1.0
-"""The time for a node to greet, before the next one is asked. It doubles with each round."""
+"""The time for a node to greet, before the next one is asked. It doubles with each round.
+
+The first node gets at most a third of the timeout.
+"""
 
 PAUSE_S = 0.1
 """Between two rounds."""
@@ -326,13 +329,14 @@ class Ports:
             await self._driver.blocking(self._client._connect_for_call)
         for rounds in itertools.count():
             failures: dict[str, Exception] = {}
-            for member in self._members(node):
+            members = self._members(node)
+            for member in members:
                 if failures and time.monotonic() >= deadline:
                     break
-                connection, soon = (
-                    None,
-                    min(deadline, time.monotonic() + GREETING_S * 2 ** min(rounds, 6)),
-                )
+                is_first_of_several = len(members) > 1 and not (rounds or failures)
+                left_s = (deadline - time.monotonic()) / (3 if is_first_of_several else 1)
+                soon = time.monotonic() + min(left_s, GREETING_S * 2 ** min(rounds, 6))
+                connection = None
                 try:
                     connection = await self._reach(member, soon)
                     await self._greet(connection, soon)
