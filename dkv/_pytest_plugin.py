@@ -23,6 +23,7 @@ import threading
 import time
 from collections.abc import Generator, Iterator
 from typing import Any, cast
+from unittest import TestCase
 from urllib.parse import urlencode
 
 import pytest
@@ -270,6 +271,17 @@ def pytest_runtest_protocol(item: Any) -> Iterator[None]:
 def _is_simulated(item: Any) -> bool:
     has_mark = item.get_closest_marker("dkv_explore") is not None
     return has_mark or "dkv_world" in getattr(item, "fixturenames", ())
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Refuses the tests that unittest calls, because they would run outside any world."""
+    if _is_simulated(item) and issubclass(getattr(item, "cls", None) or object, TestCase):
+        pytest.fail(
+            "dkv_explore and dkv_world don't work in a unittest.TestCase: make this test a plain "
+            "function, or call dkv.sim.explore in it",
+            pytrace=False,
+        )
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -4,15 +4,14 @@ import inspect
 import os
 import shlex
 import warnings
-from typing import TYPE_CHECKING, Any
+from typing import Any, cast
+
+import pytest
 
 from dkv.errors import InvalidArgumentError, PreconditionError
-from dkv.sim._runs import DIFFERS
+from dkv.sim._runs import DIFFERS, Run
 from dkv.sim.exploring import explore
 from dkv.sim.world import World
-
-if TYPE_CHECKING:
-    import pytest
 
 
 class Placeholder:
@@ -27,7 +26,7 @@ class Placeholder:
         )
 
 
-def _options_of(test: "pytest.Function") -> dict[str, Any]:
+def _options_of(test: pytest.Function) -> dict[str, Any]:
     """Those of `explore`."""
     mark = test.get_closest_marker("dkv_explore")
     options: dict[str, Any] = {"seeds": 1}
@@ -42,23 +41,23 @@ def _options_of(test: "pytest.Function") -> dict[str, Any]:
     return options | {"stop": True}
 
 
-def _replay_command(test: "pytest.Function", seed: int) -> str:
+def _replay_command(test: pytest.Function, seed: int) -> str:
     file = os.path.relpath(test.path, test.config.invocation_params.dir)
     name = shlex.quote(f"{file}::{test.nodeid.partition('::')[2]}")
     return f"replay it with: DKV_SEED={seed} pytest {name}"
 
 
-def run_test(test: "pytest.Function") -> None:
+def run_test(test: pytest.Function) -> None:
     """Raises the error of the first seed that fails."""
     __tracebackhide__ = True
     function = inspect.unwrap(test.obj, stop=inspect.iscoroutinefunction)
     if not inspect.iscoroutinefunction(function):  # otherwise a plugin would run it in a real loop
         function = test.obj
     arguments = {name: test.funcargs[name] for name in test._fixtureinfo.argnames}
-    latest: list[int] = []
+    latest: list[World] = []
 
     def program(world: World) -> Any:
-        latest[:] = [world.seed]
+        latest[:] = [world]
         return function(**arguments | ({"dkv_world": world} if "dkv_world" in arguments else {}))
 
     report = ""
@@ -69,7 +68,9 @@ def run_test(test: "pytest.Function") -> None:
         for run in failed:
             report = f"{run}\n"
             raise run.error
-    except BaseException:
-        if latest:
-            test.add_report_section("call", "dkv", report + _replay_command(test, *latest))
+    except BaseException as error:
+        for world in latest:
+            if isinstance(error, pytest.fail.Exception):  # `explore` lets it pass, like Ctrl-C
+                report = f"{Run(world.seed, cast(Exception, error), world)}\n"
+            test.add_report_section("call", "dkv", report + _replay_command(test, world.seed))
         raise
