@@ -3,9 +3,10 @@
 They hold only numbers and short texts. Times are seconds.
 """
 
+import itertools
 import re
 import reprlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,6 +15,7 @@ from dkv.results import GetResult, PutResult
 from dkv.version import Version
 
 TEXT_MAX = 80
+KEYS_MAX = 100
 
 
 @dataclass(slots=True)
@@ -38,6 +40,16 @@ class Call:
     message: str = ""
     outcome: Outcome | None = None
     """That of the error."""
+    commands: str = ""
+    """What a transaction or a pipeline has sent, such as "SET a 5; DEL b"."""
+    keys: frozenset[str] = frozenset()
+    """The keys that it has used for that."""
+
+    def note_commands(self, commands: Sequence[Sequence[bytes]], keys: Iterable[bytes]) -> None:
+        """Keeps the beginning of the commands, and the first keys."""
+        words = (map(brief_key, command[:TEXT_MAX]) for command in commands[:TEXT_MAX])
+        self.commands = _cut("; ".join(map(" ".join, words)), 2 * TEXT_MAX)
+        self.keys = frozenset(map(brief_key, itertools.islice(keys, KEYS_MAX)))
 
     def finish(self, time: float, result: object, error: BaseException | None) -> None:
         """Notes the end of the call."""

@@ -51,7 +51,8 @@ def rows_of(
     following = {id(row): after.time for row, after in itertools.pairwise(rows)}
     ends = []
     for call, row in zip(calls, firsts, strict=True):
-        text, is_slow = request(call), call.start + SLOW_S <= row.until < math.inf
+        text = request(call) + f" [{call.commands}]" * bool(call.commands)
+        is_slow = call.start + SLOW_S <= row.until < math.inf
         if is_slow and following.get(id(row), math.inf) < row.until:
             row.text, text = f"{text} ...", f"... {text}"
             ends.append(row := Row(row.until, "call", "", call.client))

@@ -11,6 +11,7 @@ import inspect
 import re
 import sys
 from collections.abc import Awaitable, Callable, Generator, Iterator
+from contextvars import ContextVar
 from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
@@ -27,13 +28,14 @@ from dkv import (
     snapshots,
     sorted_sets,
     streams,
+    transactions,
     updates,
     watches,
 )
 from dkv._client import collection, memoize
 from dkv._client.interruptions import _Exit
 from dkv._history.recording import Recorded
-from dkv._views.calls import Call, brief_arguments
+from dkv._views.calls import KEYS_MAX, Call, brief_arguments
 from dkv.sim._ctrl_c import Allowed
 from dkv.sim._guests import client_of, world_of
 from dkv.sim._patches import Patch
@@ -69,6 +71,9 @@ _RENAMED = {
     **{"lock.enter": "lock.acquire", "lock.exit": "lock.release", "set": "put"},
     **{"memo._call": "memoize", "memo._forget": "forget", "memo._forget_on": "forget"},
 }
+
+_transaction: ContextVar[Call | None] = ContextVar("dkv.sim.transaction", default=None)
+"""The one that this thread or task is running."""
 
 
 @functools.lru_cache(maxsize=1024)
@@ -109,9 +114,17 @@ class _Logged:
         number = world._guests.number_of(client_of(self._user)._origin)
         if actor := here.actor:
             actor.clients.add(number)
-        return world._log.add_call(number, self._name, self._key, self._arguments, world.time)
+        call = world._log.add_call(number, self._name, self._key, self._arguments, world.time)
+        if self._name == "transaction":
+            _transaction.set(call)
+        elif self._name in ("pipeline.execute", "pipeline.exit"):
+            commands = [queued._command for queued in self._user._queue[:KEYS_MAX]]
+            call.note_commands(commands, (key for command in commands for key in command[1:2]))
+        return call
 
     def _end(self, call: Call, result: object, error: BaseException | None = None) -> None:
+        if _transaction.get() is call:
+            _transaction.set(None)
         if isinstance(error, StopIteration | StopAsyncIteration):
             error = None
         if error is None and self._name == "lock.release" and self._user.lost:
@@ -215,6 +228,23 @@ def _wrapped(name: str, method: Any) -> Any:
     return functools.wraps(method)(call_async if inspect.iscoroutinefunction(method) else call)
 
 
+def _shown(value: bytes | None) -> bytes:
+    return b"None" if value is None else value
+
+
+def _noting_commands(real: Any) -> Any:
+    """A transaction asks for the conditions of a run just before it sends that."""
+
+    def conditions(run: transactions._Run) -> Any:
+        if call := _transaction.get():
+            reads = [[b"GET", key, b"->", _shown(value)] for key, value in run._read.items()]
+            writes = [command for command in run.commands if command[0] != b"ECHO"]
+            call.note_commands(reads + writes, sorted(run._keys))
+        return real(run)
+
+    return conditions
+
+
 def wrappers() -> Iterator[Patch]:
     """One for each public method."""
     for kind in dict.fromkeys(base for one in _CLASSES for base in one.__mro__):
@@ -229,3 +259,4 @@ def wrappers() -> Iterator[Patch]:
                 yield kind, name, functools.partial(_wrapped, name)
     for name in ("_call", "_forget", "_forget_on"):
         yield memoize._Memo, name, functools.partial(_wrapped, name)
+    yield transactions._Run, "conditions", _noting_commands

@@ -41,7 +41,8 @@ class Run(HasTimeline):
         title = [f"seed {self.seed}: {_text_of(self.error)}", *[DIFFERS] * (self.repeats is False)]
         if dropped := log.n_calls - len(log.calls):
             title.append(f"(without the first {dropped:,} calls)")
-        calls = [call for call in log.calls if key is None or call.key == brief_key(key)]
+        name = brief_key(key)
+        calls = [call for call in log.calls if key is None or name in (call.key, *call.keys)]
         return Timeline(title, calls, log.faults, rows=rows)
 
 
