@@ -5,14 +5,19 @@ Each fault here begins just after a random request instead.
 """
 
 import functools
+import itertools
 import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
+
+from dkv._views.calls import Fault
 
 if TYPE_CHECKING:
     from dkv.sim.world import World
 
 KINDS = ("kill", "power_cut", "pause", "partition", "cut_off", "lose_answers", "stall")
+
+_STOPS = ("kill", "power_cut", "stop", "pause")
 
 GAPS = (2, 8, 32)
 """A world draws one of these. At most so many requests come between two of its faults."""
@@ -77,9 +82,13 @@ class Chaos:
         if kind in ("cut_off", "lose_answers"):
             return world._cuts.add([list(world.nodes), [client]], kind == "lose_answers")
         getattr(world, kind)(node)
-        return functools.partial(self._revive, node)
+        return functools.partial(self._revive, node, world._log.faults[-1])
 
-    def _revive(self, node: str) -> None:
+    def _revive(self, node: str, own: Fault) -> None:
+        faults = self._world._log.faults
+        later = itertools.takewhile(lambda one: one is not own, reversed(faults))
+        if any(one.target == node and one.name in _STOPS and one.end is None for one in later):
+            return  # the program has stopped it too
         state = self._world.state(node) if node in self._world.nodes else "removed"
         if state == "paused":
             self._world.resume(node)
