@@ -42,6 +42,10 @@ GLANCES_MAX = 2_000_000
 ENDING_S = 1.0
 """The real time that an actor gets to give way, or to end."""
 
+_FOREIGN = (
+    "this call belongs to another simulated world, that of an earlier seed: make a new "
+    "world.client() in each run, or use dkv.connect(), whose clients go to the world that runs"
+)
 _NO_THREADS = (
     "a simulated world cannot run a plain thread or another process: inside `with world:`, "
     "use world.spawn, a ThreadPoolExecutor or asyncio"
@@ -135,7 +139,9 @@ class Scheduler:
         self.failure: RuntimeError | None = None
         """Why the host cannot go on."""
         self.refusal: RuntimeError | None = None
-        """The first error that a plain thread has got."""
+        """The first error that a plain thread, or the client of another world, has got."""
+        self.is_explored = False
+        """Whether `explore` has made the world. No other world may use it then."""
         self.has_strangers = False
         """Whether the program has given work to a plain thread."""
         self.owner = threading.current_thread()
@@ -210,6 +216,9 @@ class Scheduler:
     @contextlib.contextmanager
     def hosting(self) -> Iterator[None]:
         """Makes the calling thread the host."""
+        if here.actor and self.is_explored:
+            here.actor.scheduler.refusal = here.actor.scheduler.refusal or RuntimeError(_FOREIGN)
+            raise RuntimeError(_FOREIGN)
         is_owner = threading.current_thread() is self.owner and os.getpid() == self._pid
         if self.has_host or not is_owner:
             raise self.refuse_thread()

@@ -48,7 +48,7 @@ class Watchdog:
         return RuntimeError(
             f"the program is blocked at {frame.f_code.co_filename}:{frame.f_lineno}, on something "
             "that a simulated world cannot run. If it is a threading.Lock that is held during a "
-            "call or a sleep, use a threading.Semaphore"
+            "call or a sleep, use a threading.Semaphore; for a queue.SimpleQueue, use a queue.Queue"
         )
 
 

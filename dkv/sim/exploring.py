@@ -142,6 +142,7 @@ def _collector() -> Iterator[Callable[[bool], None]]:
 def _failure_in(world: World, program: Program) -> Run | None:
     try:
         with world, Allowed():
+            world._scheduler.is_explored = True
             run_to_end(functools.partial(program, world))
     except Exception as error:
         return Run(world.seed, world._scheduler.refusal or error, world)
