@@ -19,6 +19,7 @@ import sim_programs as programs
 from interruptions import Sweep
 
 import dkv
+from dkv._client import client_port
 from dkv.sim import explore, exploring
 
 pytestmark = pytest.mark.filterwarnings("ignore:the lock 'lock' has ended")
@@ -270,6 +271,103 @@ def test_the_printed_command_replays_the_failure(tmp_path):
     (command,) = re.findall("replay it with: (.*)", run("pytest --strict-markers"))
     assert command == "DKV_SEED=5 pytest 'test_user.py::test_it[a b]'"
     assert set(re.findall(r"^ran (\d+)", run(command), re.MULTILINE)) == {"5"}
+
+
+OTHER_TESTS = """
+import unittest, dkv, pytest
+
+@pytest.mark.dkv_explore(3)
+class Old(unittest.TestCase):
+    def test_old(self):
+        print("has run", "outside")
+
+@pytest.mark.dkv_explore(3)
+def test_new():
+    with pytest.raises(dkv.Error):
+        dkv.connect().increment("visits")
+"""
+
+
+@pytest.mark.slow
+def test_the_mark_refuses_unittest_and_shows_the_run_of_pytests_own_failures(tmp_path):
+    (tmp_path / "test_user.py").write_text(OTHER_TESTS)
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-s"], cwd=tmp_path, capture_output=True, text=True
+    )
+    assert "1 failed, 1 error" in done.stdout and "has run outside" not in done.stdout
+    assert "don't work in a unittest.TestCase" in done.stdout
+    assert "increment('visits') -> 1" in done.stdout
+
+
+def test_a_client_of_an_earlier_seed_fails_the_run_even_if_the_error_is_caught():
+    kept = []
+
+    def program(world):
+        kept.append(world.client())
+        with contextlib.suppress(Exception):
+            kept[0].increment("visits")
+
+    failed = explore(program, 3)
+    assert [run.seed for run in failed] == [1, 2]
+    assert all("another simulated world" in str(run.error) for run in failed)
+
+
+def test_chaos_leaves_a_node_alone_that_the_program_has_killed_too():
+    def program(world):
+        client = world.client(write="quorum")
+        world.chaos()
+        for number in range(20):
+            if number == 5:
+                world.kill("n1")
+            with contextlib.suppress(dkv.Error):
+                client.put("key", number)
+        world.calm()
+        assert not world.alive("n1")
+
+    assert not explore(program, 30)
+
+
+def test_timelines_show_what_transactions_and_pipelines_have_sent():
+    def program(world):
+        client = world.client()
+        client.put("other", 1)
+        client.transaction(lambda tx: tx.put("account", int(tx.get("account", 0)) + 5), id="a")
+        with client.pipeline() as pipeline:
+            pipeline.increment("account")
+        raise AssertionError
+
+    (run,) = explore(program, 1)
+    text = str(run.timeline("account"))
+    assert "[GET account -> None; SET account 5] -> ok" in text
+    assert "[INCRBY account 1] -> ok" in text and "other" not in text
+
+
+@pytest.mark.parametrize("hung", ["n1", "n2", "n3"])
+def test_a_subscription_with_a_short_timeout_passes_a_hung_node(hung):
+    def program(world):
+        world.pause(hung)
+        world.client(timeout=1).subscribe("news").close()
+
+    assert not explore(program, 5)
+
+
+def test_a_subscription_passes_a_node_that_hangs_after_its_greeting(monkeypatch):
+    greet, hung = client_port.Ports._greet, []
+
+    def program(world):
+        async def greet_and_hang(ports, connection, deadline):
+            await greet(ports, connection, deadline)
+            if not hung:
+                hung.append(connection.node)
+                world.pause(connection.node)
+
+        hung.clear()
+        monkeypatch.setattr(client_port.Ports, "_greet", greet_and_hang)
+        with world.client().subscribe("news") as news:
+            assert hung and world.client().publish("news", "hello") == 1
+            assert next(news).value == b"hello"
+
+    assert not explore(program, 3)
 
 
 def test_a_generator_function_does_not_pass_without_running():
