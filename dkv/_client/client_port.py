@@ -327,6 +327,7 @@ class Ports:
         """
         if not self._client._is_connected:
             await self._driver.blocking(self._client._connect_for_call)
+        reasons: dict[str, Exception] = {}  # of all rounds, because the last one is cut short
         for rounds in itertools.count():
             failures: dict[str, Exception] = {}
             members = self._members(node)
@@ -350,7 +351,12 @@ class Ports:
                     if not _lets_go_on(error):
                         raise
                     failures[member.id] = error  # type: ignore[assignment]
-            _end_search(failures, 0 if node else deadline)
+            reasons |= {
+                name: error
+                for name, error in failures.items()
+                if name not in reasons or not isinstance(error, TimeoutError)
+            }
+            _end_search(failures, reasons, 0 if node else deadline)
             await self._driver.sleep(PAUSE_S)
         raise AssertionError
 
@@ -366,10 +372,12 @@ def _lets_go_on(error: BaseException) -> bool:
     return isinstance(error, OSError)
 
 
-def _end_search(failures: dict[str, Exception], deadline: float) -> None:
-    """Raises an error, unless another round makes sense."""
+def _end_search(
+    failures: dict[str, Exception], reasons: dict[str, Exception], deadline: float
+) -> None:
+    """Raises an error, unless another round makes sense. `failures` are those of the last one."""
     if failures and all(isinstance(error, errors.PreconditionError) for error in failures.values()):
         raise next(iter(failures.values()))
     if time.monotonic() + PAUSE_S >= deadline:
-        reasons = "; ".join(f"{node}: {error}" for node, error in failures.items())
-        raise errors.UnavailableError(f"no node can be reached: {reasons}", nodes=list(failures))
+        text = "; ".join(f"{node}: {error}" for node, error in reasons.items())
+        raise errors.UnavailableError(f"no node can be reached: {text}", nodes=list(reasons))
