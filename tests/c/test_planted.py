@@ -220,6 +220,7 @@ pytestmark = pytest.mark.release
             "disks_without_a_free_byte_serve_rounds_that_only_read",
         ),
         ("DELETE_AT_ONCE", "test_reserve", "a_deletion_waits_for_room"),
+        ("SEND_DELETION_ONCE", "test_reserve", "a_started_deletion_waits_for_room_at_a_peer"),
         ("NO_OVERDRAFT", "test_reserve", "a_long_job_overdraws_the_reserve"),
         ("TRUST_CACHED_TAIL", "test_store_full", "kept_tail_survives_a_power_cut"),
         ("KEEP_TORN_TAIL", "test_store_full", "torn_tail_needs_space"),

@@ -429,6 +429,24 @@ static void a_deletion_waits_for_room(void) {
     }
 }
 
+/* Merge makes room in time, or it does not. B has not heard that its peer has none. */
+static void a_started_deletion_waits_for_room_at_a_peer(void) {
+    for (int gets_room = 0; gets_room < 2; gets_room++) {
+        begin_with_full_disks();
+        dkv_request asked = {DKV_OP_DELETE, .key = dkv_slice_of("k"), .level = DKV_LEVEL_ALL};
+        CHECK(!await(ask(B, &asked))->err);
+        limit_disk(C, DISK - 2 * SEGMENT);
+        store_of(C)->space.free_bytes = 0;
+        const answer *deletion = ask(B, &asked);
+        advance(1000);
+        CHECK(!deletion->times);
+        if (gets_room) limit_disk(C, DISK);
+        CHECK(await(deletion)->err == (gets_room ? DKV_OK : DKV_ERR_NO_SPACE));
+        CHECK(deletion->outcome == (gets_room ? DKV_OUTCOME_APPLIED : DKV_OUTCOME_UNKNOWN));
+        teardown();
+    }
+}
+
 /* The note of a job needs three quarters of a segment, and is staged in parts. */
 static void a_long_job_overdraws_the_reserve(void) {
     enum { ITEMS = SEGMENT / 4 * 3 / ITEM };
@@ -455,6 +473,7 @@ static const check_test tests[] = {
     CHECK_TEST(or_the_full_index),
     CHECK_TEST(disks_without_a_free_byte_serve_rounds_that_only_read),
     CHECK_TEST(a_deletion_waits_for_room),
+    CHECK_TEST(a_started_deletion_waits_for_room_at_a_peer),
     CHECK_TEST(a_long_job_overdraws_the_reserve),
     CHECK_TEST(a_full_store_does_not_hide_the_limit_of_a_late_script),
     CHECK_TEST(a_long_transaction_without_room_is_not_called_too_large),

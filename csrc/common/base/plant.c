@@ -137,6 +137,7 @@
     X(UNPAID_NOTE)          /* a pop does not pay for the note of its job */                       \
     X(POP_WITHOUT_ROOM)     /* pops go as far into the reserve as the notes of their jobs */       \
     X(READ_NEEDS_ROOM)      /* a full disk refuses rounds that only read */                        \
+    X(SEND_DELETION_ONCE)   /* a started deletion fails at the first replica without room */       \
     X(DELETE_AT_ONCE)       /* deletions do not wait until merge has made room */                  \
     X(NO_OVERDRAFT)         /* the copy of a long job must fit into the reserve for pops */        \
     X(FORGET_ALONE)         /* nodes forget deletions that a node which is away does not know */   \

@@ -15,7 +15,8 @@
  *    write.
  * 4. Merge and sweeps soon free what pops have left behind. So from TAKE on, a request waits for
  *    room before it is refused. REGISTER waits only while pops go on, and DELETE at level ALL
- *    only while deletions do (coordinator/request/write_check.c).
+ *    only while deletions do. A deletion that has started waits for the peers that it needs
+ *    (coordinator/request/write_check.c).
  * 5. Nodes tell their peers which uses their disks still admit. Below feature level 4 they cannot,
  *    and only deletions use the reserve. Below level 5 they cannot tell that they refuse these. */
 #ifndef DKV_MODEL_USE_H

@@ -304,6 +304,7 @@ typedef struct write_request {
     dkv_inquiry inquiry;
     dkv_forwarding forwarding;
     uint16_t declined; /* mask of places: still ASKED, but has declined the record (relay.h) */
+    uint16_t crowded;  /* mask of places: still ASKED, but has had no room for the tombstone */
     bool was_relayed;  /* replicas have the record, and one of them has to confirm it (relay.h) */
     bool is_extended;  /* its deadline, while it was forwarded (write/patient.c) */
     int64_t doubts_ns; /* then it goes into doubt, by rule e there; 0: no time is set */

@@ -86,6 +86,9 @@ bool dkv_write_meets_full_store(const dkv_replica *replica, const write_request 
  * Also notes the time of a pop, after which registrations wait for room too. */
 int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const write_request *w);
 
+/* Peer `i` has had no room for the record. Returns true if it gets it again at the next timer. */
+bool dkv_write_asks_again(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i);
+
 /* ---- write_end.c ---- */
 
 /* The error for the client when a replica has answered with `err`. An error that replicas never

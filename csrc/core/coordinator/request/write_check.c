@@ -2,10 +2,12 @@
  * full one takes depends on the write's use (model/use.h). */
 #include "base/err.h"
 #include "coordinator/request/internal.h"
+#include "coordinator/request/relay.h"
 #include "coordinator/request/restart.h"
 #include "model/deadlines.h"
 
 #define ROOM_POLL_MS 10u
+#define RESEND_MS 100u
 #define FREES_MS 1000u    /* for so long after a pop, REGISTER expects that room will come */
 #define DELETES_MS 60000u /* and DELETE after a deletion that a full disk has admitted */
 
@@ -130,4 +132,21 @@ int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const 
     int64_t next_ns = at->now_ns + dkv_ns_of_ms(ROOM_POLL_MS);
     bool is_late = next_ns >= w->begun_ns + dkv_ns_of_ms(DKV_ROOM_WAIT_MS);
     return is_late || next_ns >= w->r.deadline_ns ? 0 : next_ns;
+}
+
+/* Rule 4 of model/use.h. A burst of deletions can use up a peer's room before this node hears of
+ * it. The same record is safe to send again, like one that the network has delayed. */
+bool dkv_write_asks_again(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                          unsigned i) {
+    if (w->update || dkv_write_record_kind(w) != DKV_KIND_TOMBSTONE || dkv_relay_awaits(w))
+        return false;
+    request without = w->r;
+    without.progress[i] = FAILED;
+    if (dkv_replica_reaches(&without, CONFIRMED | DKV_SET(ASKED))) return false;
+    int64_t next_ns = at->now_ns + dkv_ns_of_ms(RESEND_MS);
+    bool is_late = next_ns >= w->begun_ns + dkv_ns_of_ms(DKV_ROOM_WAIT_MS);
+    if (is_late || next_ns >= w->r.deadline_ns || DKV_PLANTED(SEND_DELETION_ONCE)) return false;
+    w->crowded |= (uint16_t)(1u << i);
+    dkv_replica_set_timer(replica, &w->r, next_ns);
+    return true;
 }

@@ -413,7 +413,7 @@ static void write_later(dkv_replica *replica, const dkv_moment *at, write_reques
     w->r.phase = WRITE_SENT_LATER;
     w->met_ballot = false;
     w->doubts_ns = 0;
-    w->declined = 0;
+    w->declined = w->crowded = 0;
     for (unsigned i = 0; i < w->r.n; i++) {
         bool is_up = dkv_peers_reach(replica->options.peers, w->r.list[i]) == DKV_REACH_UP;
         w->r.progress[i] = is_up ? NOT_ASKED : FAILED;
@@ -778,6 +778,10 @@ static void note_reply(write_request *w, unsigned i, const dkv_message *message)
                    !message->apply_reply.not_in_sync);
 }
 
+static bool is_sent(const write_request *w) {
+    return w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
+}
+
 static void write_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
                            const dkv_message *message) {
     write_request *w = (write_request *)t;
@@ -796,6 +800,8 @@ static void write_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
         }
     } else if (message->kind == DKV_MSG_APPLY_REPLY && w->r.phase != WRITE_FORWARDED) {
         if (message->apply_reply.not_in_sync) dkv_inquiry_note_unsure(replica, at, w, (unsigned)i);
+        bool has_no_room = message->apply_reply.err == DKV_ERR_NO_SPACE && is_sent(w);
+        if (has_no_room && dkv_write_asks_again(replica, at, w, (unsigned)i)) return;
         note_reply(w, (unsigned)i, message);
         if (w->r.progress[i] == HAS_NEWER) dkv_inquiry_note_contest(replica, at, w);
         if (dkv_relay_withdraws(w)) {
@@ -837,6 +843,15 @@ static bool extend(const dkv_replica *replica, const dkv_moment *at, write_reque
     return is_open && at->now_ns >= w->r.deadline_ns && dkv_patient_extend(replica, at, w);
 }
 
+/* See dkv_write_asks_again. */
+static void send_to_crowded(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    for (unsigned i = 0; i < w->r.n; i++) {
+        if (w->crowded >> i & 1 && w->r.progress[i] == ASKED) w->r.progress[i] = NOT_ASKED;
+    }
+    w->crowded = 0;
+    send_to_peers(replica, at, w, w->r.phase == WRITE_SENT && dkv_relay_is_tentative(replica, w));
+}
+
 static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     write_request *w = (write_request *)t;
     bool has_more_time = extend(replica, at, w);
@@ -845,10 +860,11 @@ static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         if (dkv_leave_begins_again(replica, at, w)) attempt(replica, at, w);
         return;
     }
-    bool is_sent = w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
-    assert((!is_sent || dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) && "invariant 3");
-    if (is_sent &&
-        at->now_ns < w->r.deadline_ns) { /* it has waited for a lease or its order, or as a relay */
+    assert((!is_sent(w) || dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) &&
+           "invariant 3");
+    /* It has waited for a lease, its order or room, or as a relay. */
+    if (is_sent(w) && at->now_ns < w->r.deadline_ns) {
+        if (w->crowded) send_to_crowded(replica, at, w);
         if (dkv_relay_awaits(w) && !has_more_time && !w->held_ns) dkv_relay_stop_waiting(w);
         await_answers(replica, at, w);
         settle(replica, at, w);
