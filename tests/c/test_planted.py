@@ -75,6 +75,10 @@ pytestmark = pytest.mark.release
         ("PASS_UNSYNCED", "test_barriers", "a_member_syncs"),
         ("JOIN_BEGUN_BARRIER", "test_barriers", "a_later_write_needs_a_later_barrier"),
         ("SKIP_ONLY_COPY", "test_barriers", "a_dead_holder_matters_without_a_majority"),
+        ("DECIDE_ON_ANY_TEAM", "test_wait_scripts", "a_script_on_two_teams_needs_no_barrier"),
+        ("COUNT_MISSED_LOCK", "test_wait_scripts", "each_lock_needs_all_its_copies"),
+        ("STAGE_AT_MAJORITY", "test_wait_scripts", "each_stage_needs_all_its_copies"),
+        ("JOIN_UNAWAITED", "test_wait_scripts", "a_late_member_gets_locks_of_its_own"),
         ("GUESS_SUBSCRIBERS", "test_census", "one_question_counts_all_channels"),
         # Heavy requests.
         ("STARVE_LAST_STREAM", "test_streams", "a_light_or_heavy_read_has_all_streams"),

@@ -225,6 +225,10 @@
     X(PASS_UNSYNCED)        /* ... before its sync */                                              \
     X(JOIN_BEGUN_BARRIER)   /* a barrier counts for writes after its beginning */                  \
     X(SKIP_ONLY_COPY)       /* ... or although it has skipped their only holder */                 \
+    X(COUNT_MISSED_LOCK)    /* WAIT needs no barrier although a replica lacks a lock */            \
+    X(STAGE_AT_MAJORITY)    /* ... or may lack the pages of a STAGE */                             \
+    X(JOIN_UNAWAITED)       /* a member with `awaits_all` uses locks that had none */              \
+    X(DECIDE_ON_ANY_TEAM)   /* a coordinator draws only one id for an attempt */                   \
     X(PUBLISH_AGAIN)        /* a publication is sent again after its link has broken */            \
     X(COUNT_NO_LOSS)        /* a node does not count the publications that a member has missed */  \
     X(DELIVER_OVERTAKEN)    /* a publication is delivered after a later one */                     \

@@ -9,7 +9,7 @@
 typedef struct dkv_footprint {
     dkv_member_bits members; /* include the replicas of the changed keys; 0: none has changed */
     dkv_version heavy;       /* the attempt, if it was a heavy one */
-    bool is_replicated;      /* its locks and its decision have N copies, with all changes */
+    bool is_replicated;      /* its locks, their new pages and its decision have N copies */
 } dkv_footprint;
 
 /* The bits are inverted, so that a reply without a footprint concerns all members. */

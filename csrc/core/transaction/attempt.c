@@ -71,18 +71,12 @@ static dkv_reply failure(int err, const char *why) {
     return (dkv_reply){.err = err, .outcome = DKV_OUTCOME_NOT_APPLIED, .detail = dkv_slice_of(why)};
 }
 
-/* After the COMMIT. Its reply does not name this node while the own copy is only in memory. */
+/* Rule 29, apart from the replicas in `missing`. The reply to the COMMIT does not name this node
+ * while the own copy is only in memory. */
 static bool is_replicated(const dkv_replica *replica, const dkv_attempt *a,
                           const dkv_reply *reply) {
     const dkv_placement *placement = replica->options.placement;
-    if (placement->former) return false;
-    uint64_t set = dkv_set_at(replica, a->decision->hash.token);
-    for (size_t i = 0; i < a->n_slots; i++) {
-        const dkv_slot *slot = a->slots[i];
-        if (slot->edit.changes && dkv_set_at(replica, slot->hash.token) != set) return false;
-        if (slot->is_staged || (slot->edit.changes && dkv_type_is_root(slot->edit.value.type)))
-            return false;
-    }
+    if (placement->former || !a->awaits_all) return false;
     dkv_slice self = dkv_slice_of(placement->map->members[placement->self].id);
     dkv_store_entry own;
     unsigned copies = !dkv_store_peek(replica->options.store, a->decision->hash, &own) &&
@@ -110,7 +104,8 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     bool gives_way = result.kind == DKV_STEP_YIELD || result.kind == DKV_STEP_HELD;
     bool is_refused = reply->outcome == DKV_OUTCOME_NOT_APPLIED || gives_way;
     if (step == DKV_STEP_LOCK) slot->is_locked = !is_refused;
-    if (step == DKV_STEP_LOCK && !reply->err) dkv_kept_names_add(&a->missing, &reply->missing);
+    if ((step == DKV_STEP_LOCK || step == DKV_STEP_STAGE) && !reply->err)
+        dkv_kept_names_add(&a->missing, &reply->missing);
     if (step == DKV_STEP_LOCK || step == DKV_STEP_PEEK) slot->version = reply->version;
     if (step == DKV_STEP_UNLOCK && !reply->err) slot->is_locked = false;
     if (step == DKV_STEP_PEEK) result.watch.version = reply->version;
@@ -178,6 +173,13 @@ static void mark_for_replicas(const dkv_replica *replica, const dkv_slot *slot, 
                       dkv_memos_cover(replica, slot->hash.token);
 }
 
+/* Rules 22 and 29. Once a replica is missing, WAIT needs a barrier anyway. */
+static bool awaits_all(const dkv_attempt *a, dkv_step_kind kind) {
+    if (kind == DKV_STEP_STAGE && !DKV_PLANTED(STAGE_AT_MAJORITY))
+        return a->awaits_all && !a->missing.n;
+    return a->awaits_all && kind == DKV_STEP_LOCK;
+}
+
 static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv_step step) {
     dkv_attempt *a = slot->attempt;
     assert_step(a, slot, &step);
@@ -197,7 +199,7 @@ static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
         dkv_request asked = {.op = DKV_OP_COMMAND,
                              .peer.is_step = true,
                              .level = needs_level ? a->level : DKV_LEVEL_QUORUM,
-                             .awaits_all = step.kind == DKV_STEP_LOCK && a->awaits_all,
+                             .awaits_all = awaits_all(a, step.kind),
                              .peer.awaits_briefly = a->awaits_all && !a->awaits_long,
                              .peer.use = needs_room ? dkv_attempt_use(replica, a) : 0,
                              .database = slot->database,
@@ -826,7 +828,7 @@ static dkv_attempt *attempt_new(dkv_replica *replica, const dkv_moment *at, dkv_
 void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *line) {
     assert(!line->attempt && "rule 12");
     dkv_transaction *first = line->waiting.first;
-    dkv_version id = dkv_replica_issue_id(replica, at);
+    dkv_version id = dkv_attempt_draw_id(replica, at);
     dkv_attempt *a = id.hlc ? attempt_new(replica, at, id) : NULL;
     if (!a) {
         dkv_transaction_refuse(replica, at, first, DKV_ERR_NO_MEMORY, "the node is out of memory");

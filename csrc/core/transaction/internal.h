@@ -225,7 +225,7 @@ typedef struct dkv_attempt {
     bool has_lost_member; /* since it has sent the COMMIT */
     bool holds_line;      /* collisions.c, rule 2 */
     bool is_committed;
-    bool is_replicated; /* N nodes have its decision, and that has all changes */
+    bool is_replicated; /* by rule 29, unless a replica is `missing` */
     bool is_resolver;
     bool is_of_heavy; /* it resolves some keys of a heavy attempt, and must not finish that */
     bool is_listed;   /* in dkv_transactions.finishers */
@@ -483,6 +483,9 @@ dkv_slot *dkv_slot_new(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_
 
 /* The same for the decision of the attempt, which has its id. */
 dkv_slot *dkv_slot_of_decision(dkv_attempt *a);
+
+/* Like dkv_replica_issue_id, but by rule 30. */
+dkv_version dkv_attempt_draw_id(dkv_replica *replica, const dkv_moment *at);
 
 static inline bool dkv_slot_needs_read(const dkv_slot *slot) {
     return !slot->is_guess && !(slot->wants_lock ? slot->is_locked : slot->is_read);

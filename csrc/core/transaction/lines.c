@@ -174,8 +174,9 @@ dkv_reply dkv_transaction_result(const dkv_replica *replica, const dkv_transacti
     if (t->has_changed) {
         reply.missing = dkv_kept_names_get(&t->attempt->missing);
         if (t->attempt->budget) footprint.heavy = t->attempt->id;
+        bool has_all_locks = !reply.missing.n || DKV_PLANTED(COUNT_MISSED_LOCK);
         footprint.is_replicated =
-            t->attempt->is_replicated && !reply.missing.n && footprint.members != DKV_ALL_MEMBERS;
+            t->attempt->is_replicated && has_all_locks && footprint.members != DKV_ALL_MEMBERS;
     }
     dkv_footprint_set(&reply, footprint);
     return reply;

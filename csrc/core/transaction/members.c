@@ -49,6 +49,12 @@ static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv
     if (dkv_transaction_needs_notice(t)) dkv_notices_send(at, t, a->id);
 }
 
+/* The attempt has sent its notices and its LOCKs (rules 14 and 22). */
+static bool may_join_late(const dkv_attempt *a, const dkv_transaction *t) {
+    if (dkv_transaction_needs_notice(t)) return false;
+    return a->awaits_all || !t->kept.asked.awaits_all || DKV_PLANTED(JOIN_UNAWAITED);
+}
+
 void dkv_attempt_take_members(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a,
                               size_t room) {
     dkv_transaction *t = a->line->waiting.first;
@@ -60,7 +66,7 @@ void dkv_attempt_take_members(dkv_replica *replica, const dkv_moment *at, dkv_at
         size_t lacking = first && t->is_alone ? SIZE_MAX : count_lacking(a, t);
         if (!first && !is_late && lacking > room) lacking = room;
         bool fits = t->kept.asked.level == a->level && lacking <= room;
-        if (fits && !(is_late && dkv_transaction_needs_notice(t))) {
+        if (fits && (!is_late || may_join_late(a, t))) {
             room -= lacking;
             join(replica, at, a, t);
         }

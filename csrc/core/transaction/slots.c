@@ -3,11 +3,13 @@
 
 #include "base/err.h"
 #include "base/grow.h"
+#include "ring/teams.h"
 #include "transaction/internal.h"
 
 /* Of a slot in the pool, with what a run needs for it, and its places in maps. */
 #define POOLED_BYTES (sizeof(dkv_slot) + 2 * sizeof(dkv_used_key) + 3 * sizeof(dkv_value) + 200)
 #define FREE_WORK 200u
+#define DRAWS_MAX 256u /* of an id. On average, it takes as many as there are teams */
 
 /* The first slots need no count: attempts are requests, whose number has a limit. */
 static size_t counted_bytes(const dkv_attempt *a, size_t place, dkv_slice key) {
@@ -30,6 +32,28 @@ dkv_slot *dkv_slot_of_decision(dkv_attempt *a) {
     dkv_slice key = {bytes, sizeof bytes};
     dkv_decision_key(a->id, bytes);
     return dkv_slot_new(a, DKV_DATABASE_RESERVED, key, dkv_hash_key(DKV_DATABASE_RESERVED, key));
+}
+
+static bool holds_decision(const dkv_placement *placement, dkv_version id) {
+    uint8_t key[DKV_DECISION_KEY_BYTES];
+    dkv_decision_key(id, key);
+    uint64_t token = dkv_hash_key(DKV_DATABASE_RESERVED, (dkv_slice){key, sizeof key}).token;
+    return dkv_placement_own_place(placement, token) < dkv_ring_replication(placement->ring);
+}
+
+static bool has_one_of_several_teams(const dkv_placement *placement) {
+    const dkv_cluster_map *map = placement->map;
+    return !placement->former && map->n_members > map->replication && dkv_map_has_teams(map) &&
+           dkv_member_team(&map->members[placement->self]) != DKV_NO_TEAM;
+}
+
+dkv_version dkv_attempt_draw_id(dkv_replica *replica, const dkv_moment *at) {
+    const dkv_placement *placement = replica->options.placement;
+    dkv_version id = dkv_replica_issue_id(replica, at);
+    if (!has_one_of_several_teams(placement) || DKV_PLANTED(DECIDE_ON_ANY_TEAM)) return id;
+    for (unsigned i = 1; i < DRAWS_MAX && id.hlc && !holds_decision(placement, id); i++)
+        id = dkv_replica_issue_id(replica, at);
+    return id;
 }
 
 size_t dkv_slot_expect_bytes(const dkv_replica *replica, const dkv_slot *slot) {

@@ -78,7 +78,8 @@
  *    the others try again after a pause.
  * 22. An attempt with `awaits_all` waits for the slowest replica anyway, so its steps may travel in
  *    bundles (coordinator/gather.h). A retry uses none. If the attempt has its results before it
- *    locks, each LOCK also stages its key's new pages.
+ *    locks, each LOCK also stages its key's new pages. A transaction with `awaits_all` does not
+ *    join late if the LOCKs were sent without it.
  * 23. An atomic bundle that has read or locked all keys is also their check. Another run voids
  * that, and what the LOCKs have staged: it may have other members, another time and other results.
  *
@@ -97,6 +98,12 @@
  *    bundles it (coordinator/gather.h, rule 6). Rule 23 needs one bundle of this node: those of
  *    different sets are atomic at different moments.
  * 28. While their coordinator is busy, scripts with a stem wait at their entry nodes (gate.c).
+ * 29. An attempt is *replicated* if each lock and the decision have N copies, even on different
+ *    replicas. Any N - 1 nodes may then be lost, so WAIT needs no barrier (model/footprint.h). The
+ *    lock must have its new pages, so a STAGE waits for all replicas, like a LOCK. During a move,
+ *    no attempt counts as replicated.
+ * 30. With several teams, the coordinator draws ids until it is a replica of the decision. Then it
+ *    need not forward the COMMIT, and knows of all its copies. No promise depends on this.
  */
 #ifndef DKV_TRANSACTION_TRANSACTION_H
 #define DKV_TRANSACTION_TRANSACTION_H
