@@ -18,6 +18,7 @@ pytestmark = pytest.mark.release
         ("RENAME_ROOT_ONLY", "test_trees", "commands_do_to_trees_what_they_do_to_flat_values"),
         ("SCAN_BY_PLACE", "test_trees", "a_scan_misses_no_item_that_stays"),
         ("CUT_TOO_EARLY", "test_trees", "nothing_is_cut_below_level_3"),
+        ("SORT_WITHOUT_PAUSE", "test_name_sort", "a_large_sort_pauses"),
         # Hash fields that expire.
         ("FIELD_END_AS_OWN", "test_fields", "expired_fields_are_like_deleted_ones"),
         ("KEEP_FIELD_END", "test_fields", "expired_fields_are_like_deleted_ones"),

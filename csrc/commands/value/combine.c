@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "value/collection.h"
+#include "value/name_sort.h"
 #include "value/numbers.h"
 #include "value/pages.h"
 #include "value/tree.h"
@@ -60,7 +61,7 @@ static size_t list_items(dkv_call *call, const input *in, dkv_item *to) {
         to[i].score = in->weight * (is_set ? 1 : to[i].score);
         bytes += to[i].name.len;
     }
-    if (!is_set) dkv_call_sort(call, to, n, sizeof *to, by_name);
+    if (!is_set) dkv_name_sort(to, n, call->context->budget);
     call->work += is_set ? n * DKV_WORK_ITEM : n * DKV_WORK_SORT + bytes;
     return bytes;
 }

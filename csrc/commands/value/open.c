@@ -2,6 +2,7 @@
 #include "value/fields.h"
 #include "value/living.h"
 #include "value/long.h"
+#include "value/name_sort.h"
 #include "value/paths.h"
 #include "value/tree.h"
 
@@ -70,7 +71,7 @@ bool dkv_call_list(dkv_call *call, dkv_item *to) {
     if (!dkv_call_want(call, 0, n)) return false;
     for (size_t i = 0; i < n && !call->has_failed; i++) to[i] = dkv_call_item(call, i);
     if (is_by_hash(call) && !call->has_failed) {
-        dkv_call_sort_items(call, to, n);
+        dkv_name_sort(to, n, call->context->budget);
         call->work += n * DKV_WORK_SORT;
     }
     return !call->has_failed;

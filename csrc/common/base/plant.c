@@ -166,6 +166,7 @@
     X(PASS_LARGE_STAGE)     /* a STAGE goes to a home that cannot fetch its pages */               \
     X(COMMIT_UNSTAGED)      /* a transaction commits although a STAGE has failed */                \
     X(RENAME_ROOT_ONLY)     /* RENAME and COPY leave the pages with the former key */              \
+    X(SORT_WITHOUT_PAUSE)   /* a heavy request sorts names without a pause */                      \
     X(SCAN_BY_PLACE)        /* the cursor of a scan is a place, which removals shift */            \
     X(CUT_TOO_EARLY)        /* collections are cut into pages below feature level 3 */             \
     X(COMMIT_PAST_LIMIT)    /* the other commands of a request go on after a limit */              \
