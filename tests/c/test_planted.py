@@ -51,6 +51,8 @@ pytestmark = pytest.mark.release
         ("HIDE_STAGED", "test_tree_runs", "a_lock_keeps_the_pages_of_both_roots"),
         ("PASS_LARGE_STAGE", "test_tree_runs", "a_large_stage_gets_around_a_broken_link"),
         ("COMMIT_UNSTAGED", "test_tree_runs", "a_transaction_commits_only_after_its_stages"),
+        ("LOAD_CACHED_PAGE", "test_tree_runs", "a_run_reads_the_kernels_cache_at_once"),
+        ("BORROW_ROOT", "test_tree_runs", "a_root_outlasts_the_pages_that_replace_it"),
         ("CACHE_BELOW_LEVEL", "test_caches", "no_cache_is_declared_below_level_4"),
         ("TELL_ONE_REPLICA", "test_victims", "keys_that_are_read_outlast_two_turnovers"),
         ("EVICT_AFTER_READ", "test_victims", "a_victim_that_is_read_stays"),

@@ -15,6 +15,7 @@ static unsigned char test_level = 3;
 #define ITEMS 400
 
 static int outsider;
+static bool trusts_one; /* queries have level ONE */
 
 /* Commands are separated by ";". The word K stands for the key, and ~ for a space. A word with %d
  * stands for ITEMS words. */
@@ -42,6 +43,7 @@ static const answer *send(int i, dkv_op op, const char *commands) {
     }
     dkv_request asked = {.op = op, .commands = dkv_buf_slice(&list), .timeout_ms = 60000};
     if (op != DKV_OP_TRANSACTION) asked.key = dkv_slice_of(KEY);
+    if (trusts_one) asked.level = DKV_LEVEL_ONE, asked.local.trusts_one = true;
     const answer *a = ask(i, &asked);
     dkv_buf_free(&list);
     return a;
@@ -352,7 +354,62 @@ static void a_large_stage_gets_around_a_broken_link(void) {
     }
 }
 
+/* ---- the kernel's cache ---- */
+
+static unsigned n_scripts;
+
+static void count_script(const dkv_context *context, dkv_args args, dkv_value *value,
+                         dkv_answers *said) {
+    n_scripts++;
+    dkv_script_run(context, args, value, said);
+}
+
+static int read_from_kernel(void *disk, dkv_disk_job *job) {
+    job->only_cached = false;
+    return dkv_sim_disk_look(disk, job);
+}
+
+/* The list has twice as many bytes as the cache of a store. Only the kernel has its pages. */
+static void begin_with_long_list(void) {
+    begin("RPUSH K a%d");
+    leaf_bytes = 0;
+    restart_all();
+    for (int i = 0; i < 10; i++) {
+        run(owner, DKV_OP_TRANSACTION,
+            "EVAL for~i=1,200~do~redis.call('rpush',KEYS[1],('b'):rep(1000))~end 1 K");
+    }
+    advance(100);
+    read_cached = read_from_kernel;
+    run_script = count_script;
+    restart_all();
+    read_cached = NULL;
+}
+
+static void a_run_reads_the_kernels_cache_at_once(void) {
+    begin_with_long_list();
+    n_scripts = 0;
+    const char *script = "EVAL return~redis.call('lset',KEYS[1],200,'c') 1 K";
+    CHECK(run(owner, DKV_OP_COMMAND, script).kind == DKV_ANSWER_STATUS && n_scripts == 1);
+    teardown();
+}
+
+/* At level ONE, a query gets its root from the cache, where the first one has put it. */
+static void a_root_outlasts_the_pages_that_replace_it(void) {
+    begin_with_long_list();
+    trusts_one = true;
+    CHECK(run(owner, DKV_OP_QUERY, "LLEN K").number == ITEMS + 2000);
+    const answer *a = send(owner, DKV_OP_QUERY, "LPOS K absent; LINDEX K 200");
+    trusts_one = false;
+    CHECK(result_of(a).kind == DKV_ANSWER_NIL);
+    dkv_slice said = {(const uint8_t *)a->value, a->len};
+    dkv_answers_next(&said);
+    CHECK(is(dkv_answers_next(&said), "a200"));
+    teardown();
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(a_run_reads_the_kernels_cache_at_once),
+    CHECK_TEST(a_root_outlasts_the_pages_that_replace_it),
     CHECK_TEST(a_run_that_lacks_pages_has_no_effect),
     CHECK_TEST(each_run_has_the_same_time_and_random_numbers),
     CHECK_TEST(a_reader_begins_again_if_a_page_is_gone),

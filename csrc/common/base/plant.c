@@ -165,6 +165,8 @@
     X(HIDE_STAGED)          /* a lock does not name the pages of its staged root */                \
     X(PASS_LARGE_STAGE)     /* a STAGE goes to a home that cannot fetch its pages */               \
     X(COMMIT_UNSTAGED)      /* a transaction commits although a STAGE has failed */                \
+    X(LOAD_CACHED_PAGE)     /* a run lacks a page that is in the kernel's cache */                 \
+    X(BORROW_ROOT)          /* a query reads pages into the cache that has its root */             \
     X(RENAME_ROOT_ONLY)     /* RENAME and COPY leave the pages with the former key */              \
     X(SORT_WITHOUT_PAUSE)   /* a heavy request sorts names without a pause */                      \
     X(SCAN_BY_PLACE)        /* the cursor of a scan is a place, which removals shift */            \

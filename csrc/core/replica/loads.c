@@ -40,6 +40,10 @@ dkv_slice dkv_replica_find_page(void *user, uint64_t token, uint64_t id) {
     return dkv_store_find_page(((dkv_replica *)user)->options.store, token, id);
 }
 
+dkv_slice dkv_replica_fetch_page(void *user, uint64_t token, uint64_t id) {
+    return dkv_store_fetch_page(((dkv_replica *)user)->options.store, token, id);
+}
+
 static int by_id(const void *left, const void *right) {
     uint64_t a = *(const uint64_t *)left, b = *(const uint64_t *)right;
     return a < b ? -1 : a > b;

@@ -43,4 +43,7 @@ void dkv_load_serve(dkv_replica *replica, const dkv_moment *at, dkv_link link,
 /* For dkv_pages.find (value/pages.h), with the replica as `user`. */
 dkv_slice dkv_replica_find_page(void *user, uint64_t token, uint64_t id);
 
+/* The same, but it also asks the kernel's cache. That counts as a change of the store. */
+dkv_slice dkv_replica_fetch_page(void *user, uint64_t token, uint64_t id);
+
 #endif

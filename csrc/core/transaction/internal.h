@@ -378,8 +378,7 @@ void dkv_guess_read(dkv_replica *replica, const dkv_moment *at, task *self,
 
 /* ---- stage.c ---- */
 
-/* For dkv_pages.find. It also asks the kernel's cache, which would be unsafe for a run that borrows
- * a record from the store. */
+/* For dkv_pages.find. It also looks among the memos. */
 dkv_slice dkv_attempt_find_page(void *replica, uint64_t token, uint64_t id);
 
 /* Loads the pages that the run has lacked, and wakes the attempt then. */

@@ -1,12 +1,13 @@
 /* The pages of an attempt, and what it stages (transaction.h, rules 15, 16 and 18). */
 #include "base/err.h"
 #include "base/owner.h"
+#include "replica/loads.h"
 #include "store/pages.h"
 #include "transaction/internal.h"
 #include "transaction/memos.h"
 
 dkv_slice dkv_attempt_find_page(void *replica, uint64_t token, uint64_t id) {
-    dkv_slice page = dkv_store_fetch_page(((dkv_replica *)replica)->options.store, token, id);
+    dkv_slice page = dkv_replica_fetch_page(replica, token, id);
     return page.len ? page : dkv_memos_find_page(replica, token, id);
 }
 

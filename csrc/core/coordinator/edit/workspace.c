@@ -23,7 +23,8 @@ void dkv_workspace_clear(dkv_replica *replica, dkv_workspace *w) {
 
 void dkv_workspace_begin_run(dkv_replica *replica, dkv_workspace *w) {
     dkv_pages *pages = &w->pages;
-    pages->find = dkv_replica_find_page;
+    bool fetches = !w->is_pooled && !DKV_PLANTED(LOAD_CACHED_PAGE);
+    pages->find = fetches ? dkv_replica_fetch_page : dkv_replica_find_page;
     pages->user = replica;
     pages->next_id = &replica->next_page_id;
     pages->leaf_bytes = replica->options.leaf_bytes;

@@ -7,7 +7,10 @@
  *    Otherwise SPOP would lack another page each time.
  * 3. The work of the runs in which a request has lacked pages adds up, and has a limit.
  * 4. The pages stay until the last run, and count as kept bytes.
- * 5. Readers hold nothing. If a page is gone, the owner or its client reads the key again. */
+ * 5. Readers hold nothing. If a page is gone, the owner or its client reads the key again.
+ * 6. A run takes pages from the kernel's cache at once, which saves another run. They replace other
+ *    records in the store's cache, so the run must not borrow its root from the store. A pooled
+ *    workspace only loads them, because its budget does not count such reads. */
 #ifndef DKV_COORDINATOR_WORKSPACE_H
 #define DKV_COORDINATOR_WORKSPACE_H
 

@@ -44,6 +44,7 @@
 #include "coordinator/request/restart.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
+#include "store/cache.h"
 
 /* Asks replica `i`. At QUORUM and ALL, only one replica needs to send the value. */
 static void ask(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i) {
@@ -130,6 +131,16 @@ static bool miss_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to
     return true;
 }
 
+/* The callee may run commands, whose pages overwrite the store's cache. So it gets a copy of a root
+ * that can be in there. */
+static void reply_with_root(dkv_replica *replica, const dkv_moment *at, reply_to to, bool any_type,
+                            dkv_reply reply) {
+    uint8_t root[DKV_CACHE_RECORD_MAX];
+    if (reply.value.len <= sizeof root)
+        reply.value.data = memcpy(root, reply.value.data, reply.value.len);
+    dkv_read_reply(replica, at, to, any_type, &reply);
+}
+
 /* At level ONE, the answer of the first replica is enough if it has the value, or holds leases.
  * While keys move, another node may be the one to ask. */
 bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
@@ -169,7 +180,11 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
         .is_fresh = asked->is_fresh,
         .holding = {1, {dkv_slice_of(placement->map->members[self].id)}},
     };
-    dkv_read_reply(replica, at, to, asked->any_type, &reply);
+    if (to.callee && dkv_type_is_root(record.type) && !DKV_PLANTED(BORROW_ROOT)) {
+        reply_with_root(replica, at, to, asked->any_type, reply);
+    } else {
+        dkv_read_reply(replica, at, to, asked->any_type, &reply);
+    }
     return true;
 }
 
