@@ -16,6 +16,8 @@ pytestmark = pytest.mark.release
         # These rules concern only commands.
         ("STORE_ALL_PAGES", "test_trees", "a_change_reads_and_stores_one_path"),
         ("RENAME_ROOT_ONLY", "test_trees", "commands_do_to_trees_what_they_do_to_flat_values"),
+        ("SPLIT_IN_RUN", "test_trees", "commands_do_to_trees_what_they_do_to_flat_values"),
+        ("RUN_PAST_SPLICE", "test_trees", "commands_do_to_trees_what_they_do_to_flat_values"),
         ("SCAN_BY_PLACE", "test_trees", "a_scan_misses_no_item_that_stays"),
         ("CUT_TOO_EARLY", "test_trees", "nothing_is_cut_below_level_3"),
         ("SORT_WITHOUT_PAUSE", "test_name_sort", "a_large_sort_pauses"),

@@ -6,12 +6,18 @@
  * pages of all lower levels. If one of them is too small for that, it opens the subtree instead. So
  * pages split and join, and the tree grows and shrinks, without further cases.
  *
+ * Adjacent children that stay wait as one entry, a *run*, and are copied as bytes. A run is never
+ * the first entry of its level, whose separator moves to the parent. It is taken apart if its level
+ * needs several pages. A malformed child in a run goes unnoticed until a command reads it.
+ *
  * After a lack, the pass goes on to find further pages. Its result is useless then. */
 #include <stdlib.h>
 
+#include "base/plant.h"
 #include "value/paths.h"
 
 #define CHILDREN_FEW 4u /* so many always fit into an inner page */
+#define RUN UINT32_MAX  /* as the `pieces` of a run. Its `separator` has the encoded children */
 
 /* Sorted splices. The first one may be a removal that begins earlier, and the last one may end
  * later. */
@@ -23,6 +29,7 @@ typedef struct level {
     dkv_buf entries; /* level 0: dkv_item; the others: dkv_child */
     size_t n;
     uint64_t bytes; /* in a page */
+    bool has_runs;
 } level;
 
 typedef struct builder {
@@ -46,6 +53,10 @@ static dkv_child *children_of(const level *l) {
 static size_t item_len(const builder *b, const dkv_item *item) {
     dkv_type type = b->s->shape.leaf;
     return (type == DKV_TYPE_HASH ? 8 : 4) + dkv_item_bytes(type, item);
+}
+
+static size_t child_len(const dkv_child *child) {
+    return child->pieces == RUN ? child->separator.len : dkv_child_len(child);
 }
 
 static bool stop(builder *b, bool (*fail)(dkv_call *call)) {
@@ -75,13 +86,14 @@ static void append_child(builder *b, const dkv_child *child) {
         stop(b, dkv_fail_invalid);
         return;
     }
-    dkv_child *to = append(b, &b->levels[child->height + 1], sizeof *to, dkv_child_len(child));
+    dkv_child *to = append(b, &b->levels[child->height + 1], sizeof *to, child_len(child));
     if (to) *to = *child;
 }
 
 static void clear(level *l) {
     l->entries.len = l->n = 0;
     l->bytes = 0;
+    l->has_runs = false;
 }
 
 /* The most bytes of entries in a page. */
@@ -159,7 +171,14 @@ static size_t sum_up(dkv_child *children, size_t n, uint64_t bytes, dkv_child *p
 
 static void write_inner(uint8_t *to, const dkv_child *children, size_t n) {
     *to++ = (uint8_t)(children->height + 1);
-    for (size_t i = 0; i < n; i++) to = dkv_child_write(to, &children[i]);
+    for (const dkv_child *child = children; child < children + n; child++) {
+        if (child->pieces == RUN) {
+            memcpy(to, child->separator.data, child->separator.len);
+            to += child->separator.len;
+        } else {
+            to = dkv_child_write(to, child);
+        }
+    }
 }
 
 static void make_inner(builder *b, dkv_child *children, size_t n, uint64_t bytes) {
@@ -184,15 +203,34 @@ static size_t divide(const builder *b, unsigned height, size_t from, uint64_t *b
     uint64_t share = *bytes / ((*bytes + room - 1) / room);
     for (*bytes = 0; n < left - least; n++) {
         size_t len =
-            height ? dkv_child_len(&children_of(l)[from + n]) : item_len(b, &items_of(l)[from + n]);
+            height ? child_len(&children_of(l)[from + n]) : item_len(b, &items_of(l)[from + n]);
         if (n >= least && (*bytes + len > room || *bytes + len / 2 > share)) break;
         *bytes += len;
     }
     return n;
 }
 
+/* Takes the runs of a level apart, unless it fits into one page. */
+static void open_runs(builder *b, unsigned height) {
+    level former = b->levels[height];
+    if (!former.has_runs || former.bytes <= room_at(b, height) || DKV_PLANTED(SPLIT_IN_RUN)) return;
+    b->levels[height] = (level){0};
+    for (size_t i = 0; i < former.n; i++) {
+        dkv_child child = children_of(&former)[i];
+        if (child.pieces != RUN) {
+            append_child(b, &child);
+            continue;
+        }
+        dkv_slice rest = child.separator;
+        while (dkv_child_next(&rest, &child)) append_child(b, &child);
+        if (rest.len) stop(b, dkv_fail_invalid);
+    }
+    dkv_buf_free(&former.entries);
+}
+
 static void make_pages(builder *b, unsigned height) {
     level *l = &b->levels[height];
+    open_runs(b, height);
     for (size_t from = 0, n; from < l->n && dkv_path_is_open(b->call); from += n) {
         uint64_t bytes = l->bytes;
         n = divide(b, height, from, &bytes);
@@ -249,17 +287,59 @@ static splices take_before(const builder *b, splices *list, uint64_t end, const 
 
 static void pass(builder *b, const dkv_child *child, uint64_t start, splices list);
 
+/* Whether a run of this height may follow: nothing waits that might join one of its children. */
+static bool may_run(const builder *b, unsigned height) {
+    for (unsigned below = 0; below <= height; below++) {
+        if (b->levels[below].n) return false;
+    }
+    return height < DKV_HEIGHT_MAX && b->levels[height + 1].n;
+}
+
+/* Takes the children from `rest` that end before the next splice. `left` has the sums of all that
+ * are there, and `start` is their first place. Without a splice, none has to be decoded. */
+static dkv_child take_run(dkv_slice *rest, const dkv_child *left, uint64_t start, splices list) {
+    dkv_child run = {.height = left->height, .pieces = RUN, .separator = *rest}, child;
+    if (list.at == list.end) {
+        run.n = left->n;
+        run.bytes = left->bytes;
+        rest->len = 0;
+        return run;
+    }
+    /* An insertion at the end of a child may belong to it. */
+    uint64_t end = list.at->at + DKV_PLANTED(RUN_PAST_SPLICE);
+    for (dkv_slice later = *rest; dkv_child_next(&later, &child); *rest = later) {
+        if (child.n > left->n - run.n || start + run.n + child.n >= end) break;
+        run.n += child.n;
+        run.bytes += child.bytes;
+    }
+    run.separator.len -= rest->len;
+    return run;
+}
+
 static void pass_children(builder *b, const dkv_child *parent, dkv_slice rest, uint64_t start,
                           splices list) {
     dkv_child child = {.height = (uint8_t)(parent->height - 1)}, next = child;
-    uint64_t end = start + parent->n;
+    uint64_t end = start + parent->n, left_bytes = parent->bytes;
     bool has_next = dkv_child_next(&rest, &next);
     next.separator = parent->separator;
     while (has_next && dkv_path_is_open(b->call) && start + next.n <= end) {
+        dkv_slice from_next = rest;
         child = next;
         has_next = dkv_child_next(&rest, &next);
         pass(b, &child, start, take_before(b, &list, start + child.n, has_next ? &next : NULL));
         start += child.n;
+        left_bytes -= child.bytes;
+        if (!has_next || start == end || !may_run(b, child.height)) continue;
+        dkv_child left = {
+            .n = (uint32_t)(end - start), .bytes = left_bytes, .height = child.height};
+        dkv_child run = take_run(&from_next, &left, start, list);
+        if (!run.n) continue;
+        append_child(b, &run);
+        b->levels[run.height + 1].has_runs = true;
+        start += run.n;
+        left_bytes -= run.bytes;
+        rest = from_next;
+        has_next = dkv_child_next(&rest, &next);
     }
     if (dkv_path_is_open(b->call) && (has_next || rest.len || start != end))
         stop(b, dkv_fail_invalid);
@@ -372,6 +452,7 @@ static dkv_slice finish(builder *b) {
     make_pages(b, 0);
     for (; height < DKV_HEIGHT_MAX; height++) {
         const level *l = &b->levels[height];
+        open_runs(b, height);
         if (!has_levels_above(b, height) && is_one_page(b, height, l->n, l->bytes)) break;
         make_pages(b, height);
     }
@@ -389,6 +470,10 @@ static dkv_slice finish(builder *b) {
     return (dkv_slice){top, top ? len : 0};
 }
 
+static uint64_t bytes_of_end(dkv_slice leaf, size_t n) {
+    return n ? leaf.len - 4 : 0;
+}
+
 /* The places of the splices count from the first item after the front. Returns the new top. */
 static dkv_slice rebuild(builder *b, splices list) {
     const dkv_sequence *s = b->s;
@@ -396,6 +481,8 @@ static dkv_slice rebuild(builder *b, splices list) {
     if (list.at == list.end) return top;
     if (top.len) {
         dkv_child all = {.n = (uint32_t)(s->n - s->front.n - s->back.n), .height = top.data[0]};
+        all.bytes = s->bytes - bytes_of_end(s->part.front, s->front.n) -
+                    bytes_of_end(s->part.back, s->back.n);
         pass_children(b, &all, (dkv_slice){top.data + 1, top.len - 1}, 0, list);
     } else {
         edit_leaf(b, &b->levels[0], &(dkv_items){0}, 0, list);

@@ -168,6 +168,8 @@
     X(LOAD_CACHED_PAGE)     /* a run lacks a page that is in the kernel's cache */                 \
     X(BORROW_ROOT)          /* a query reads pages into the cache that has its root */             \
     X(RENAME_ROOT_ONLY)     /* RENAME and COPY leave the pages with the former key */              \
+    X(SPLIT_IN_RUN)         /* a run of children stays whole when its page splits */               \
+    X(RUN_PAST_SPLICE)      /* ... or includes the child at whose end an item is inserted */       \
     X(SORT_WITHOUT_PAUSE)   /* a heavy request sorts names without a pause */                      \
     X(SCAN_BY_PLACE)        /* the cursor of a scan is a place, which removals shift */            \
     X(CUT_TOO_EARLY)        /* collections are cut into pages below feature level 3 */             \
