@@ -3,7 +3,8 @@
 #   make bench           dkv beside Redis, Valkey, etcd and memcached, in one run (about an hour)
 #   make bench-report    makes the tables and the chart of docs/reference/benchmarks.md
 #   make bench-queues    its rows for job queues alone, with the build of this tree
-#   make bench-large     the same for collections of a million items
+#   make bench-large     the same for lists, streams and sets of a million items
+#   make bench-cliffs    its ordinary operations beside Redis, with the wheel; fails above a target
 #   make bench-backlog   task queues with 100,000 waiting jobs, and without
 #   make bench-worst-day how long large requests take, and how long other keys wait meanwhile
 #   make bench-features  what eviction, tracking and events cost when they are on
@@ -29,7 +30,7 @@ BASE ?= HEAD
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear \
-    bench-backups bench-bulk bench-changes bench-faults \
+    bench-backups bench-bulk bench-changes bench-cliffs bench-faults \
     bench-features bench-overload bench-scale bench-wheel bench-worst-day
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench-wheel: with-bench
@@ -41,6 +42,10 @@ bench-wheel: with-bench
 bench: bench-wheel
 	@csrc/apt.sh install bench
 	@PYTHONPATH=build/bench/site $(PY) tests/bench/compare.py $(BENCH_ARGS)
+
+bench-cliffs: $(if $(DKV_NODE),build,bench-wheel)
+	@csrc/apt.sh install bench
+	@$(if $(DKV_NODE),,PYTHONPATH=build/bench/site) $(PY) tests/bench/cliffs.py --check $(BENCH_ARGS)
 
 bench-scale: test-packages with-redis with-viz $(if $(DKV_NODE),,bench-wheel)
 	@$(MAKE) -s --no-print-directory -f csrc/build.mk \

@@ -5,8 +5,8 @@
 Every store runs with three copies of all data. Each round measures all stores in turn, so that
 other work on this machine affects all of them. The table shows the round with the median CPU time.
 Its last two columns compare each run with the yardstick's in the same round, and show the median
-ratio. The measurements of queues.py, large.py and situations.py follow. report.py reads the file
-with the results.
+ratio. The measurements of queues.py, cliffs.py, large.py and situations.py follow. report.py reads
+the file with the results.
 
 dkv's load comes from `dkv bench`, the others' from tests/bench/*_load.c. All use the same keys and
 values, and check every answer. Misses are measured after a second of them, when the replicas hold
@@ -24,6 +24,7 @@ import tempfile
 from dataclasses import asdict
 from pathlib import Path
 
+import cliffs
 import large
 import peers
 import queues
@@ -60,9 +61,6 @@ CASES = [
     Case("get", 100, 64, 10_000),
     Case("put", 1 << 20, 8, 50),
     Case("get", 1 << 20, 8, 50),
-    Case("HSET", 1000, 64, 10_000),
-    Case("HGET", 1000, 64, 10_000),
-    Case("ZADD", 1000, 64, 10_000),
     Case("LPUSH", 1000, 64, 10_000),
     Case("lock", 32, 64, 10_000),
     Case("INCR", 8, 64, 1),
@@ -92,10 +90,9 @@ keys, and changes both in a transaction.
 With 12 nodes, Redis has 4 primaries with 2 replicas each, and dkv has 4 teams. The connections are
 divided among the primaries. For dkv, they all go to one node, or are divided among four.
 
-The rows "command" go through the Redis protocol. Each hash, sorted set and list has ten items of
-100 bytes. HSET and ZADD change one of them, and HGET reads one. An LPUSH includes an LTRIM, which
-keeps the list at ten items. A lock is two steps, as in redis-py's Lock: SET NX PX, and then a
-script that releases the lock. INCR is a pipeline for one key.
+The rows "command" go through the Redis protocol. Each list has ten items of 100 bytes, and an LPUSH
+includes an LTRIM that keeps it so. A lock is two steps, as in redis-py's Lock: SET NX PX, and then
+a script that releases the lock. INCR is a pipeline for one key.
 
 One server answers a get. For a linearizable get, etcd's leader first asks the other members whether
 it is still the leader.
@@ -315,6 +312,7 @@ def main():
         print(f"\nMedian of {arguments.rounds} runs of {arguments.seconds:g} s.\n{NOTES}")
     arguments.json.write_text(json.dumps(results, indent=1) + "\n")
     results["queues"] = queues.measure_all(arguments.only, arguments.seconds, arguments.rounds)
+    results["cliffs"] = cliffs.measure_all(arguments.only)
     results["large"] = large.measure_all(
         arguments.only, arguments.seconds, arguments.rounds, with_redis=False
     )

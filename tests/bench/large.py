@@ -1,9 +1,10 @@
-"""`make bench-large`: commands on collections of a million items, beside those on ten items.
+"""`make bench-large`: lists, streams and sets of a million items, beside those of ten items.
 
     python tests/bench/large.py [--seconds 2] [--rounds 3] [--items N] [--only TEXT] [--no-redis]
 
 `make bench` includes the rows for dkv. They count only the CPU time of the servers: three nodes,
 and Redis with three synced copies. Each operation in flight has a connection of its own.
+cliffs.py measures large hashes and sorted sets.
 """
 
 import argparse
@@ -24,13 +25,11 @@ BATCH = 1000  # commands in a pipeline
 WARMUP_S = 0.3
 SERIAL = itertools.count(10**9)
 
-# `i` is the number of an item, `n` a new number, and `r` a random one. Items have 100 bytes.
+# `i` is the number of an item, and `n` a new number. Items have 100 bytes.
 ADD = {
     "list": "RPUSH {key} {i:0100}",
     "stream": "XADD {key} * f {i:099}",
-    "hash": "HSET {key} {i:010} {n:090}",
     "set": "SADD {key} {i:0100}",
-    "sorted set": "ZADD {key} {r} {i:0100}",
 }
 # Operations take turns, so that a collection keeps its size.
 WORK = {
@@ -44,15 +43,10 @@ WORK = {
             "XACK {key} g {id}",
         ],
     ),
-    "HSET": ("hash", [ADD["hash"]]),
-    "HGET": ("hash", ["HGET {key} {i:010}"]),
     "SADD and SREM": ("set", ["SADD {key} {own:0100}", "SREM {key} {own:0100}"]),
     "SISMEMBER": ("set", ["SISMEMBER {key} {i:0100}"]),
-    "ZADD": ("sorted set", [ADD["sorted set"]]),
-    "ZSCORE": ("sorted set", ["ZSCORE {key} {i:0100}"]),
-    "ZRANK": ("sorted set", ["ZRANK {key} {i:0100}"]),
 }
-READS = ("HGET", "SISMEMBER", "ZSCORE", "ZRANK")
+READS = ("SISMEMBER",)
 
 
 class Connection:
@@ -90,9 +84,7 @@ def fill(store, kind, size):
     with contextlib.closing(Connection(store.addresses[0])) as connection:
         for first in range(0, size, BATCH):
             numbers = range(first, min(size, first + BATCH))
-            connection.run(
-                [ADD[kind].format(key=key, i=i, n=i, r=random.random()) for i in numbers]
-            )
+            connection.run([ADD[kind].format(key=key, i=i) for i in numbers])
         if kind == "stream":
             connection.run([f"XGROUP CREATE {key} g 0"])
     return store.cpu_since(began)[0]
@@ -107,7 +99,7 @@ def keep_busy(store, connections, work, size, seconds):
             connection.fields["own"] = next(SERIAL)
         for command in WORK[work][1]:
             for connection in connections:
-                numbers = {"i": random.randrange(size), "n": next(SERIAL), "r": random.random()}
+                numbers = {"i": random.randrange(size), "n": next(SERIAL)}
                 line = command.format(key=f"k{size}", size=size, **numbers, **connection.fields)
                 connection.send([line, *waits])
             for connection in connections:

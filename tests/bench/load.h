@@ -103,18 +103,15 @@ static inline dkv_slice load_value(load *l, uint64_t index) {
     return (dkv_slice){l->value, l->size};
 }
 
-/* Checks that `value` has `size` bytes, and begins like the value of the key `index`. */
-static inline void load_check_part(const load *l, uint64_t index, dkv_slice value, size_t size) {
+/* Checks that `value` has the right size, and begins like the value of the key `index`. */
+static inline void load_check(const load *l, uint64_t index, dkv_slice value) {
+    size_t size = l->size;
     uint8_t key[DKV_BENCH_KEY_LEN];
     dkv_bench_key(index, key);
     if (value.len == size && memcmp(value.data, key, size < sizeof key ? size : sizeof key) == 0) {
         return;
     }
     load_fail(l->protocol, "a read returned a wrong value");
-}
-
-static inline void load_check(const load *l, uint64_t index, dkv_slice value) {
-    load_check_part(l, index, value, l->size);
 }
 
 static inline void load_ended(load *l, int64_t begun_ns) {

@@ -31,8 +31,6 @@ TREE_LOADS = LOADS.parents[1] / "release/loads"
 # The operations that only the Redis protocol has, each with its protocol and operation in tcp_load.
 COMMANDS = {
     "HSET": ("hash", "put"),
-    "HGET": ("hash", "get"),
-    "ZADD": ("zset", "put"),
     "LPUSH": ("list", "put"),
     "lock": ("lock", "put"),
     "INCR": ("counter", "put"),

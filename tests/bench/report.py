@@ -10,6 +10,7 @@ import json
 import sys
 from pathlib import Path
 
+import cliffs
 import large
 import queues
 from matplotlib import rc_context
@@ -123,6 +124,8 @@ def main(results=ROOT / "build/bench/results.json", chart=ROOT / "docs/reference
             print(f"{section}, CPU µs\n\n{markdown(lines, 'cpu_us')}\n")
     if found.get("queues"):
         print(f"job queues\n\n{queues.markdown(found['queues'])}\n")
+    if found.get("cliffs"):
+        print(f"ordinary operations\n\n{cliffs.markdown(found['cliffs'])}\n")
     if found.get("large"):
         print(f"large collections\n\n{large.markdown(found['large'])}\n")
     lines = lines_of(found["rows"], "main")

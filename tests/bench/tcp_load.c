@@ -13,8 +13,7 @@
  * The other protocols are those of redis, with other commands. A collection always has ITEMS items
  * with SIZE bytes in all, and each put changes one of them.
  *
- *   hash       HSET and HGET of one field
- *   zset       ZADD, which gives one member the highest score
+ *   hash       HSET of one field
  *   list       LPUSH, and an LTRIM that drops the oldest item
  *   lock       SET NX PX; after its answer, EVALSHA of a script that releases the lock. These
  *              are the steps of redis-py's Lock. No two operations in flight have the same key.
@@ -243,7 +242,7 @@ static unsigned choose_item(unsigned i) {
 }
 
 /* Returns a number above all earlier ones, also those of earlier runs, so that every put changes
- * its collection. A double holds it exactly. */
+ * its collection. */
 static uint64_t next_stamp(void) {
     static uint64_t stamp;
     if (!stamp) stamp = (uint64_t)load_now() / 100;
@@ -267,24 +266,9 @@ static void hash_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
     }
 }
 
-static void hash_get(dkv_buf *out, dkv_slice key) {
-    begin_command(out, "HGET", key, 1);
-    append_field(out, choose_item(0));
-}
-
-/* HSET and ZADD answer with the number of new items. */
+/* HSET answers with the number of new items. */
 static size_t item_stored(dkv_slice in) {
     return expect_line(in, the_load.kind == LOAD_FILL ? ":" : ":0\r\n");
-}
-
-static void zset_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
-    begin_command(out, "ZADD", key, 2 * (size_t)items_per_put());
-    for (unsigned i = 0; i < items_per_put(); i++) {
-        char score[24];
-        snprintf(score, sizeof score, "%" PRIu64, next_stamp());
-        append_word(out, score);
-        append_bulk(out, item_of(value, choose_item(i)));
-    }
 }
 
 static void list_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
@@ -384,8 +368,7 @@ static const protocol protocols[] = {
     {"redis", false, true, redis_put, redis_get, redis_stored, redis_read, NULL, NULL},
     {"memcached", true, false, memcached_put, memcached_get, memcached_stored, memcached_read, NULL,
      NULL},
-    {"hash", false, true, hash_put, hash_get, item_stored, redis_read, NULL, NULL},
-    {"zset", false, true, zset_put, NULL, item_stored, NULL, NULL, NULL},
+    {"hash", false, true, hash_put, NULL, item_stored, NULL, NULL, NULL},
     {"list", false, true, list_put, NULL, list_stored, NULL, NULL, NULL},
     {"lock", false, true, lock_acquire, NULL, redis_stored, NULL, lock_release, RELEASE},
     {"counter", false, true, counter_put, NULL, counter_stored, NULL, NULL, NULL},
@@ -503,8 +486,7 @@ static bool take_answer(conn *c) {
         c->n_answered += len > 0;
     } else if (the_load.kind == LOAD_GET) {
         len = spoken->read(in, &value);
-        size_t size = spoken->get == hash_get ? the_load.size / ITEMS : the_load.size;
-        if (len) load_check_part(&the_load, c->keys[c->n_answered++], value, size);
+        if (len) load_check(&the_load, c->keys[c->n_answered++], value);
     } else {
         len = c->lane->is_releasing ? expect_line(in, ":1\r\n") : spoken->stored(in);
         c->n_answered += len > 0;
