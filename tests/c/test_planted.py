@@ -16,8 +16,11 @@ pytestmark = pytest.mark.release
         # These rules concern only commands.
         ("STORE_ALL_PAGES", "test_trees", "a_change_reads_and_stores_one_path"),
         ("RENAME_ROOT_ONLY", "test_trees", "commands_do_to_trees_what_they_do_to_flat_values"),
+        ("SPLIT_IN_RUN", "test_trees", "commands_do_to_trees_what_they_do_to_flat_values"),
+        ("RUN_PAST_SPLICE", "test_trees", "commands_do_to_trees_what_they_do_to_flat_values"),
         ("SCAN_BY_PLACE", "test_trees", "a_scan_misses_no_item_that_stays"),
         ("CUT_TOO_EARLY", "test_trees", "nothing_is_cut_below_level_3"),
+        ("SORT_WITHOUT_PAUSE", "test_name_sort", "a_large_sort_pauses"),
         # Hash fields that expire.
         ("FIELD_END_AS_OWN", "test_fields", "expired_fields_are_like_deleted_ones"),
         ("KEEP_FIELD_END", "test_fields", "expired_fields_are_like_deleted_ones"),
@@ -50,6 +53,8 @@ pytestmark = pytest.mark.release
         ("HIDE_STAGED", "test_tree_runs", "a_lock_keeps_the_pages_of_both_roots"),
         ("PASS_LARGE_STAGE", "test_tree_runs", "a_large_stage_gets_around_a_broken_link"),
         ("COMMIT_UNSTAGED", "test_tree_runs", "a_transaction_commits_only_after_its_stages"),
+        ("LOAD_CACHED_PAGE", "test_tree_runs", "a_run_reads_the_kernels_cache_at_once"),
+        ("BORROW_ROOT", "test_tree_runs", "a_root_outlasts_the_pages_that_replace_it"),
         ("CACHE_BELOW_LEVEL", "test_caches", "no_cache_is_declared_below_level_4"),
         ("TELL_ONE_REPLICA", "test_victims", "keys_that_are_read_outlast_two_turnovers"),
         ("EVICT_AFTER_READ", "test_victims", "a_victim_that_is_read_stays"),
@@ -75,6 +80,10 @@ pytestmark = pytest.mark.release
         ("PASS_UNSYNCED", "test_barriers", "a_member_syncs"),
         ("JOIN_BEGUN_BARRIER", "test_barriers", "a_later_write_needs_a_later_barrier"),
         ("SKIP_ONLY_COPY", "test_barriers", "a_dead_holder_matters_without_a_majority"),
+        ("DECIDE_ON_ANY_TEAM", "test_wait_scripts", "a_script_on_two_teams_needs_no_barrier"),
+        ("COUNT_MISSED_LOCK", "test_wait_scripts", "each_lock_needs_all_its_copies"),
+        ("STAGE_AT_MAJORITY", "test_wait_scripts", "each_stage_needs_all_its_copies"),
+        ("JOIN_UNAWAITED", "test_wait_scripts", "a_late_member_gets_locks_of_its_own"),
         ("GUESS_SUBSCRIBERS", "test_census", "one_question_counts_all_channels"),
         # Heavy requests.
         ("STARVE_LAST_STREAM", "test_streams", "a_light_or_heavy_read_has_all_streams"),

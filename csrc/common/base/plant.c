@@ -166,7 +166,12 @@
     X(HIDE_STAGED)          /* a lock does not name the pages of its staged root */                \
     X(PASS_LARGE_STAGE)     /* a STAGE goes to a home that cannot fetch its pages */               \
     X(COMMIT_UNSTAGED)      /* a transaction commits although a STAGE has failed */                \
+    X(LOAD_CACHED_PAGE)     /* a run lacks a page that is in the kernel's cache */                 \
+    X(BORROW_ROOT)          /* a query reads pages into the cache that has its root */             \
     X(RENAME_ROOT_ONLY)     /* RENAME and COPY leave the pages with the former key */              \
+    X(SPLIT_IN_RUN)         /* a run of children stays whole when its page splits */               \
+    X(RUN_PAST_SPLICE)      /* ... or includes the child at whose end an item is inserted */       \
+    X(SORT_WITHOUT_PAUSE)   /* a heavy request sorts names without a pause */                      \
     X(SCAN_BY_PLACE)        /* the cursor of a scan is a place, which removals shift */            \
     X(CUT_TOO_EARLY)        /* collections are cut into pages below feature level 3 */             \
     X(COMMIT_PAST_LIMIT)    /* the other commands of a request go on after a limit */              \
@@ -226,6 +231,10 @@
     X(PASS_UNSYNCED)        /* ... before its sync */                                              \
     X(JOIN_BEGUN_BARRIER)   /* a barrier counts for writes after its beginning */                  \
     X(SKIP_ONLY_COPY)       /* ... or although it has skipped their only holder */                 \
+    X(COUNT_MISSED_LOCK)    /* WAIT needs no barrier although a replica lacks a lock */            \
+    X(STAGE_AT_MAJORITY)    /* ... or may lack the pages of a STAGE */                             \
+    X(JOIN_UNAWAITED)       /* a member with `awaits_all` uses locks that had none */              \
+    X(DECIDE_ON_ANY_TEAM)   /* a coordinator draws only one id for an attempt */                   \
     X(PUBLISH_AGAIN)        /* a publication is sent again after its link has broken */            \
     X(COUNT_NO_LOSS)        /* a node does not count the publications that a member has missed */  \
     X(DELIVER_OVERTAKEN)    /* a publication is delivered after a later one */                     \
