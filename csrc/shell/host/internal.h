@@ -614,6 +614,9 @@ extern const dkv_rpc_stream_events dkv_reflection_events;
 
 /* ---- memory.c ---- */
 
+/* How many members have the same `host` as `self`, including it. */
+unsigned dkv_nodes_on_host(const dkv_cluster_map *map, const dkv_member *self);
+
 /* The default limit for a node's index: half of the memory of its machine or container, divided by
  * the number of nodes with the same `host`. */
 uint64_t dkv_index_bytes_default(const dkv_cluster_map *map, const dkv_member *self);
