@@ -96,7 +96,7 @@ class Node(Closing):
             listen,
             insecure,
             (settings.DURABILITIES[durability], interval_ms),
-            tuple(checked.get(name, 0) for name in settings.RANGES),
+            tuple(checked.get(name, -1 if name == "io_threads" else 0) for name in settings.RANGES),
         )
         _nodes.add(self)
         interrupts.register(_stop_nodes)

@@ -21,8 +21,8 @@ class Limits(TypedDict, total=False):
     """How much one node may use. While it has reached a limit, clients get a `BusyError`, or an
     `OutOfMemoryError` if the index is full.
 
-    Limits that are left out have their default values. `requests` is a number, `scrub` and `repair`
-    are in bytes per second, all others are in bytes.
+    Limits that are left out have their default values. `requests` and `io_threads` are numbers,
+    `scrub` and `repair` are in bytes per second, all others are in bytes.
 
     >>> few: Limits = {"requests": 100, "segment": 16 << 20}
     >>> checked(few)
@@ -63,6 +63,10 @@ class Limits(TypedDict, total=False):
     """Bytes per second that a node transfers to repair and to fill replicas while clients are
     served: 1 MiB to 16 GiB. A record counts as 4 KiB at least. Default: 8 to 256 MiB, as much as
     the latency of the clients allows."""
+    io_threads: int
+    """Threads that receive and send for Redis clients while the node is nearly saturated: 0 to 64.
+    Default: the usable cores less two, at most 8, shared by the nodes with the same host; none
+    with fewer than four cores."""
 
 
 RANGES: dict[str, tuple[int, int]] = {
@@ -80,6 +84,7 @@ RANGES: dict[str, tuple[int, int]] = {
     "segment": (4 * _MIB, _GIB),
     "scrub": (_MIB, _GIB),
     "repair": (_MIB, 16 * _GIB),
+    "io_threads": (0, 64),
 }
 """The smallest and the largest value of each limit. They are the same as in node/config.c."""
 

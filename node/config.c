@@ -333,6 +333,13 @@ static int read_repair(dkv_fields_file *file, const char *key, const yaml_node_t
     return dkv_fields_size(file, key, value, MIB, 16384 * MIB, to);
 }
 
+static int read_io_threads(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                           void *to) {
+    dkv_host_limits *limits = to;
+    limits->has_io_threads = true;
+    return dkv_fields_number(file, key, value, 0, DKV_HOST_IO_THREADS_MAX, &limits->io_threads);
+}
+
 static const dkv_field limit_fields[] = {
     {"requests", DKV_OPTIONAL, read_requests, offsetof(dkv_host_limits, requests)},
     {"request_memory", DKV_OPTIONAL, read_request_memory, offsetof(dkv_host_limits, request_bytes)},
@@ -351,6 +358,7 @@ static const dkv_field limit_fields[] = {
     {"segment", DKV_OPTIONAL, read_segment, offsetof(dkv_host_limits, segment_bytes)},
     {"scrub", DKV_OPTIONAL, read_scrub, offsetof(dkv_host_limits, scrub_bytes_per_s)},
     {"repair", DKV_OPTIONAL, read_repair, offsetof(dkv_host_limits, repair_bytes_per_s)},
+    {"io_threads", DKV_OPTIONAL, read_io_threads, 0},
 };
 
 static int read_limits(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {

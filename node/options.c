@@ -116,6 +116,8 @@ static const char help[] =
     "    scrub: 8 MiB             # read per second to find damage; 1 MiB to 1 GiB\n"
     "    repair: 32 MiB           # moved per second to repair and fill replicas while clients\n"
     "                             # are served; 1 MiB to 16 GiB; default: follows their latency\n"
+    "    io_threads: 4            # receive and send for Redis clients under load; 0 to 64;\n"
+    "                             # default: follows the machine's cores, and 0 below four\n"
     "  timing: {attempt_ms: 40, connect_ms: 500, ping_ms: 250, silence_ms: 1500, retry_ms: 250,\n"
     "           idle_ms: 60000, forget_ms: 180000, absence_ms: 360000}  # milliseconds\n"
     "\n"

@@ -108,6 +108,7 @@ static void print_limits(const dkv_host_limits *limits) {
     print_size("limits.segment", limits->segment_bytes);
     print_size("limits.scrub", limits->scrub_bytes_per_s);
     print_size("limits.repair", limits->repair_bytes_per_s);
+    if (limits->has_io_threads) printf("  limits.io_threads: %u\n", limits->io_threads);
 }
 
 static void print_timing(const dkv_timing *timing) {

@@ -270,15 +270,15 @@ static PyObject *node_new(PyTypeObject *type, PyObject *args, PyObject *keywords
                             "durability",  "limits",  NULL};
     const char *id, *data, *cluster, *listen;
     PyObject *replication, *members;
-    int insecure, durability;
+    int insecure, durability, io_threads; /* the last is −1 for the default */
     unsigned interval_ms, requests, segment;
     unsigned long long cluster_id, request, received, unsynced, cache, index, heavy, pipeline,
         client, subscriber, tracking, scrub, repair;
     if (!PyArg_ParseTupleAndKeywords(
-            args, keywords, "sssKOOzp(iI)(IKKKKKKKKKKIKK):Node", names, &id, &data, &cluster,
+            args, keywords, "sssKOOzp(iI)(IKKKKKKKKKKIKKi):Node", names, &id, &data, &cluster,
             &cluster_id, &replication, &members, &listen, &insecure, &durability, &interval_ms,
             &requests, &request, &received, &unsynced, &cache, &index, &heavy, &pipeline, &client,
-            &subscriber, &tracking, &segment, &scrub, &repair)) {
+            &subscriber, &tracking, &segment, &scrub, &repair, &io_threads)) {
         return NULL;
     }
     const dkv_net_state *state = PyType_GetModuleState(type);
@@ -307,7 +307,9 @@ static PyObject *node_new(PyTypeObject *type, PyObject *args, PyObject *keywords
                    .subscriber_bytes = subscriber,
                    .tracking_bytes = tracking,
                    .scrub_bytes_per_s = scrub,
-                   .repair_bytes_per_s = repair},
+                   .repair_bytes_per_s = repair,
+                   .has_io_threads = io_threads >= 0,
+                   .io_threads = io_threads >= 0 ? (uint32_t)io_threads : 0},
         .durability = (dkv_durability)durability,
         .interval_ms = interval_ms,
     };

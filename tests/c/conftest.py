@@ -26,6 +26,10 @@ TWICE |= {"test_client_concurrency", "test_client_threads", "test_client_windows
 THREADED = TWICE | {"test_client_coordinators", "test_client_hangs", "test_bench", "test_lock"}
 THREADED |= {"test_native", "test_plain", "test_plain_tls", "test_rpc", "test_rpc_peers"}
 THREADED |= {"test_host", "test_host_lanes", "test_host_lifecycle", "test_host_sessions"}
+THREADED |= {"test_io_threads"}
+# With the thread sanitizer, these run a second time with I/O threads for every socket.
+WITH_IO_THREADS = {"test_plain", "test_plain_tls"}
+ENVIRONMENTS = {"native": {"DKV_TEST_NATIVE": "1"}, "io": {"DKV_TEST_IO_THREADS": "2"}}
 # A child may wait for ever for a lock of the sanitizer that another thread of its parent held.
 NOT_WITH_ASAN = {"a_child_is_forked_while_threads_work"}
 # tests/sim/test_campaigns.py runs the same seeds with the build of gcc.
@@ -64,6 +68,8 @@ class CFile(pytest.File):
             return {f"{build}-short": "long", build: "release"}
         marker = "long" if build != "gcc" else "slow" if is_slow else ""
         names = [build, f"{build}-native"] if self.path.stem in TWICE else [build]
+        if build == "tsan" and self.path.stem in WITH_IO_THREADS:
+            names.append(f"{build}-io")
         return dict.fromkeys(names, marker)
 
 
@@ -82,7 +88,7 @@ class CItem(pytest.Item):
         done = subprocess.run(
             [program.relative_to(support.ROOT), *options, self.test],
             cwd=support.ROOT,
-            env=os.environ | ({"DKV_TEST_NATIVE": "1"} if self.mode == "native" else {}),
+            env=os.environ | ENVIRONMENTS.get(self.mode, {}),
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,

@@ -79,7 +79,8 @@ def test_defaults_are_those_of_the_help():
     shown = run_node("--help").stdout
     for key, (default, *_) in by_name("reference/configuration.md", "Key").items():
         group, _, name = key.partition(".")
-        if group in ("limits", "timing") and name not in ("index_memory", "repair"):  # they adapt
+        adapts = name in ("index_memory", "repair", "io_threads")
+        if group in ("limits", "timing") and not adapts:
             assert re.search(rf"\b{name}: {default}\b", shown), key
         if name.startswith("plain_"):
             assert set(re.findall(rf"#.* {name}: ([\w.]+)", shown)) <= {default.strip("`")}, key

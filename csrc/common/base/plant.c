@@ -549,6 +549,11 @@
     X(CUT_PIPELINE)         /* a node that stops closes connections within their pipelines */      \
     X(WAIT_PER_COMMAND)     /* each write of a pipeline waits again for a restart */               \
     X(PASS_REFUSED)         /* a write runs although an earlier one has waited too long */         \
+    X(OUTRUN_IO_THREAD)     /* a round goes on before its I/O threads have finished */             \
+    X(SKIP_UNSENT)          /* a partial send of an I/O thread counts as complete */               \
+    X(REPEAT_SENT)          /* ... or is repeated */                                               \
+    X(STALE_IO_CLOCK)       /* the clock is not refreshed after I/O threads have received */       \
+    X(DROP_READ_AHEAD)      /* what they have received is lost if its turn is postponed */         \
     X(KEEP_OUTDATED_READ)   /* a pipelined read returns an older state than the one before */      \
     X(READ_PAST_FORGOTTEN)  /* the same after a read whose tombstone was forgotten */              \
     X(OVERTAKE_WRITE)       /* a push does not wait for the SET before it */                       \

@@ -49,6 +49,25 @@ int dkv_socket_receive(dkv_socket *s, const dkv_tls_functions *functions, size_t
     return 0;
 }
 
+int dkv_socket_send(dkv_socket *s, const dkv_tls_functions *functions, dkv_slice bytes,
+                    size_t *sent) {
+    *sent = 0;
+    while (!s->is_blocked && *sent < bytes.len) {
+        const uint8_t *from = bytes.data + *sent;
+        size_t len = bytes.len - *sent;
+        ssize_t n =
+            s->tls ? functions->send(s->tls, from, len) : send(s->fd, from, len, MSG_NOSIGNAL);
+        if (n >= 0) {
+            *sent += (size_t)n;
+        } else if (errno == EAGAIN) {
+            s->is_blocked = true;
+        } else if (errno != EINTR) {
+            return errno;
+        }
+    }
+    return 0;
+}
+
 uint32_t dkv_socket_silence_ms(const dkv_socket *s) {
     struct tcp_info info = {0};
     socklen_t len = sizeof info;

@@ -35,6 +35,11 @@ void dkv_socket_note(dkv_socket *s, uint32_t events);
 int dkv_socket_receive(dkv_socket *s, const dkv_tls_functions *functions, size_t least,
                        dkv_buf *spare);
 
+/* Sends as many of the bytes as the socket takes, and sets *sent to their number, also after an
+ * error. `functions` are for s->tls. Returns 0, or an errno if the connection has failed. */
+int dkv_socket_send(dkv_socket *s, const dkv_tls_functions *functions, dkv_slice bytes,
+                    size_t *sent);
+
 /* The bytes that are not handled yet. There must be a buffer. */
 static inline dkv_slice dkv_socket_left(const dkv_socket *s) {
     return (dkv_slice){s->in.data + s->in_at, s->in.len - s->in_at};

@@ -10,6 +10,7 @@
 typedef struct dkv_host dkv_host;
 
 #define DKV_HOST_REQUESTS_MIN 16u
+#define DKV_HOST_IO_THREADS_MAX 64u
 #define DKV_HOST_VERSION_MAX 11u /* bytes of plain_version */
 
 /* Limits on what a node uses; 0 means the default. A client whose request does not fit gets BUSY,
@@ -33,6 +34,8 @@ typedef struct dkv_host_limits {
     uint64_t scrub_bytes_per_s;  /* speed of the scrub, see dkv_store_options: 8 MiB */
     uint64_t repair_bytes_per_s; /* records that this node transfers to repair and to fill replicas
                                     while clients are served; 0: see replica/speed.h */
+    bool has_io_threads;         /* otherwise their number is that of host/cores.h */
+    uint32_t io_threads;         /* see plain/offload.c; here 0 means none */
 } dkv_host_limits;
 
 typedef struct dkv_host_options {

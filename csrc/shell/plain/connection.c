@@ -9,14 +9,13 @@
  *
  * A round first reads from all connections, and then sends all short answers in a row. A client
  * with many connections then finds several answers each time it wakes up, and the node wakes it
- * less often.
+ * less often. On a busy node, I/O threads help with both (offload.c).
  *
  * A connection ends in three steps, so that the client gets the last answer: it sends everything
  * (`closes`), then the end of the stream (`is_shut`), and closes when the client does.
  *
  * One call of io_uring could send all answers of a round. It saves about 4 % of the CPU time of
  * puts, but would be a second way to send, because containers often forbid io_uring. */
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
@@ -24,6 +23,7 @@
 #include <unistd.h>
 
 #include "base/err.h"
+#include "base/plant.h"
 #include "plain/plain.h"
 #include "rpc/gateway.h"
 
@@ -289,22 +289,11 @@ static void drop_sent(dkv_plain_connection *c) {
 }
 
 static void send_answers(dkv_plain_connection *c) {
-    while (c->socket.fd >= 0 && !c->socket.is_blocked && c->out_at < c->session.out.len) {
-        const uint8_t *bytes = c->session.out.data + c->out_at;
-        size_t len = c->session.out.len - c->out_at;
-        ssize_t n = c->socket.tls ? dkv_tls_socket_send(c->socket.tls, bytes, len)
-                                  : send(c->socket.fd, bytes, len, MSG_NOSIGNAL);
-        if (n >= 0) {
-            c->out_at += (size_t)n;
-            c->plain->redis.sent_bytes += (size_t)n;
-            c->moved_ns = c->plain->host->now_ns;
-            /* A client that reads late has not given up the commands that it has held up. */
-            if (c->backlog.first && c->waits == DKV_PLAIN_AWAITS_CLIENT) c->passed_ns = c->moved_ns;
-        } else if (errno == EAGAIN) {
-            c->socket.is_blocked = true;
-        } else if (errno != EINTR) {
-            dkv_plain_end(c);
-        }
+    if (c->socket.fd >= 0 && c->out_at < c->session.out.len) {
+        size_t sent;
+        int error = dkv_socket_send(&c->socket, &dkv_tls_linked, dkv_plain_unsent(c), &sent);
+        dkv_plain_count_sent(c, sent);
+        if (error) dkv_plain_end(c);
     }
     if (c->out_at < c->session.out.len) {
         drop_sent(c);
@@ -329,7 +318,7 @@ static bool is_over(dkv_plain_connection *c) {
 }
 
 static void run_commands(dkv_plain_connection *c) {
-    c->is_delayed = false;
+    c->is_delayed = c->has_read_ahead = false;
     dkv_plain_check_timeout(c);
     if (c->is_shut && c->socket.is_readable && c->socket.fd >= 0) {
         receive(c, DKV_REDIS_PORTION_BYTES);
@@ -349,6 +338,7 @@ static void run_commands(dkv_plain_connection *c) {
         c->plain->unclogs_ns = c->plain->host->now_ns;
     if (c->session.is_broken) dkv_plain_end(c);
     if (is_over(c)) c->session.closes = true;
+    dkv_plain_keep_buffer(c);
     dkv_socket_release(&c->socket, KEEP_BYTES, &c->plain->spare);
 }
 
@@ -374,6 +364,26 @@ static void end_turn(dkv_plain_connection *c) {
     if (c->socket.fd < 0 && !c->requests && !c->is_active) die(c);
 }
 
+/* Ends the turn now if the answers are long, and otherwise adds the connection to *unsent. */
+static void end_turn_soon(dkv_plain_connection *c, dkv_plain_connection **unsent) {
+    size_t len = c->session.out.len;
+    if (len > SHORT_BYTES && (len > DKV_SOCKET_LARGE || !dkv_plain_offloads(c->plain))) {
+        end_turn(c);
+        return;
+    }
+    dkv_plain_account(c); /* the next connections must know what this one waits for */
+    c->next_unsent = *unsent;
+    *unsent = c;
+}
+
+static void end_turns(dkv_plain_connection *unsent) {
+    dkv_plain_send_together(unsent);
+    for (dkv_plain_connection *next; unsent; unsent = next) {
+        next = unsent->next_unsent;
+        end_turn(unsent);
+    }
+}
+
 static void take_awaited_turn(dkv_plain_connection *c) {
     c->has_waited = true;
     run_commands(c);
@@ -389,11 +399,18 @@ static void admit_writers(dkv_plain *plain) {
 }
 
 static void take_postponed_turns(dkv_plain *plain) {
-    while (plain->postponed.first && !dkv_plain_is_round_full(plain)) {
+    dkv_plain_connection *unsent = NULL;
+    for (unsigned i = 0; plain->postponed.first && !dkv_plain_is_round_full(plain); i++) {
+        if (i % DKV_PLAIN_BATCH_MAX == 0) dkv_plain_receive_together(plain->postponed.first, true);
         dkv_plain_connection *c = take_first(&plain->postponed);
         run_commands(c);
-        end_turn(c);
+        if (dkv_plain_offloads(plain)) {
+            end_turn_soon(c, &unsent);
+        } else {
+            end_turn(c);
+        }
     }
+    end_turns(unsent);
     for (dkv_plain_queue *queue; (queue = ready_queue(plain)) && !dkv_plain_is_round_full(plain);)
         take_awaited_turn(take_first(queue));
 }
@@ -403,27 +420,20 @@ static void take_turns(dkv_plain *plain) {
     dkv_plain_connection *next = plain->active;
     dkv_plain_connection *unsent = NULL;
     plain->active = NULL;
-    while (next) {
+    for (unsigned i = 0; next; i++) {
         dkv_plain_connection *c = next;
         next = c->next_active;
         if (dkv_plain_is_round_full(plain)) {
+            if (DKV_PLANTED(DROP_READ_AHEAD) && c->has_read_ahead) c->socket.in.len = 0;
             dkv_plain_postpone(&plain->postponed, c);
         } else {
+            if (i % DKV_PLAIN_BATCH_MAX == 0) dkv_plain_receive_together(c, false);
             run_commands(c);
         }
         c->is_active = false;
-        if (c->session.out.len > SHORT_BYTES) {
-            end_turn(c);
-        } else {
-            dkv_plain_account(c); /* the next connections must know what this one waits for */
-            c->next_unsent = unsent;
-            unsent = c;
-        }
+        end_turn_soon(c, &unsent);
     }
-    for (; unsent; unsent = next) {
-        next = unsent->next_unsent;
-        end_turn(unsent);
-    }
+    end_turns(unsent);
 }
 
 bool dkv_plain_flush(dkv_plain *plain) {
@@ -431,6 +441,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
     bool has_run = plain->native.active;
     plain->host->serves_plain = true;
     dkv_redis_note_time(&plain->redis);
+    dkv_plain_measure_load(plain);
     dkv_native_run(&plain->native);
     unclog(plain);
     dkv_plain_ring_alarms(plain);

@@ -3,6 +3,8 @@
  * like the other one, unless the operator has turned that off, and has the same users.
  *
  *   connection.c   passes bytes between a socket and its session (redis/redis.h)
+ *   offload.c      lets I/O threads receive and send for a busy node
+ *   io_threads.c   these threads
  *   memory.c       keeps the buffers of all connections within a limit, and ends connections
  *   backlog.c      commands that a client sends before it reads its answers
  *   handshake.c    TLS and certificates
@@ -56,6 +58,9 @@
 
 /* The default of `limits.pipeline_memory`, see backlog.c. */
 #define DKV_PLAIN_BACKLOGS_DEFAULT 536870912u
+
+/* Sockets that I/O threads serve at once: as many as a round has room for commands. */
+#define DKV_PLAIN_BATCH_MAX (DKV_REDIS_ROUND_BYTES / DKV_REDIS_COMMAND_BYTES)
 
 /* What epoll reports about a connection. */
 #define DKV_PLAIN_EVENTS (EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET)
@@ -149,6 +154,13 @@ typedef struct dkv_plain_backlog {
     bool is_clogged; /* it has found no room to grow */
 } dkv_plain_backlog;
 
+/* See offload.c. */
+typedef struct dkv_plain_io_options {
+    unsigned threads;
+    bool is_forced; /* for tests: they serve every socket that they may, however low the load is */
+} dkv_plain_io_options;
+
+typedef struct dkv_plain_offload dkv_plain_offload;
 typedef struct dkv_plain dkv_plain;
 
 typedef struct dkv_plain_connection {
@@ -158,6 +170,7 @@ typedef struct dkv_plain_connection {
     struct dkv_plain_connection *next_active; /* in plain->active, or in plain->dead */
     struct dkv_plain_connection *next_unsent; /* only within dkv_plain_flush */
     dkv_socket socket;
+    bool has_read_ahead; /* the session has not seen the bytes in `socket` yet (offload.c) */
     dkv_plain_backlog backlog;
     dkv_caller caller;
     dkv_redis_session session; /* `out` is also for the other protocols */
@@ -230,6 +243,11 @@ typedef struct dkv_plain_connection {
 
 static inline dkv_plain_connection *dkv_plain_of(dkv_redis_session *s) {
     return (dkv_plain_connection *)((char *)s - offsetof(dkv_plain_connection, session));
+}
+
+/* The answers that wait to be sent. There must be some. */
+static inline dkv_slice dkv_plain_unsent(const dkv_plain_connection *c) {
+    return (dkv_slice){c->session.out.data + c->out_at, c->session.out.len - c->out_at};
 }
 
 /* Another node from which listings get pages (pages.c). */
@@ -305,6 +323,7 @@ struct dkv_plain {
     const dkv_rpc_method *methods;
     size_t n_methods;
     struct dkv_plain_passages *passages; /* see gateway.c; NULL before the first one */
+    dkv_plain_offload *offload;          /* NULL: the node has no I/O threads */
 };
 
 /* Wakes the plain thread, which then handles the active connections. */
@@ -367,6 +386,34 @@ void dkv_plain_bury(dkv_plain *plain);
 
 /* Closes and frees all connections. No thread runs, and no request is unanswered. */
 void dkv_plain_close_all(dkv_plain *plain);
+
+/* ---- offload.c ---- */
+
+/* Gives the node I/O threads, if the options have any. They start when it needs them. NO_MEMORY. */
+int dkv_plain_offload_open(dkv_plain *plain, dkv_plain_io_options options);
+
+/* Ends them. Harmless if there are none. */
+void dkv_plain_offload_close(dkv_plain *plain);
+
+/* Notes whether the node is nearly saturated. Call it in each round. */
+void dkv_plain_measure_load(dkv_plain *plain);
+
+/* Whether the node is so busy that answers should wait for dkv_plain_send_together. */
+bool dkv_plain_offloads(const dkv_plain *plain);
+
+/* How many I/O threads help with so many sockets; 0: none. */
+unsigned dkv_plain_threads_for(dkv_plain_io_options options, bool is_busy, unsigned sockets);
+
+/* Receives for DKV_PLAIN_BATCH_MAX connections from `first` on, if that is worth waking I/O
+ * threads. They are linked by next_postponed or by next_active, and each must get a turn. May end
+ * them. */
+void dkv_plain_receive_together(dkv_plain_connection *first, bool are_postponed);
+
+/* The same for sending, for all connections that are linked by next_unsent. Accepts NULL. */
+void dkv_plain_send_together(dkv_plain_connection *first);
+
+/* If the connection has handled all its bytes, may take its buffer for the I/O threads. */
+void dkv_plain_keep_buffer(dkv_plain_connection *c);
 
 /* ---- backlog.c ---- */
 
@@ -562,7 +609,7 @@ bool dkv_plain_http(dkv_plain_connection *c);
 
 /* ---- restarts.c ---- */
 
-/* Whether bytes wait in the socket or the backlog. See dkv_redis_port.has_more. */
+/* Whether bytes wait that the session has not seen. See dkv_redis_port.has_more. */
 bool dkv_plain_has_arrived(dkv_redis_session *s);
 
 /* Whether every byte that has arrived belongs to a command whose answer is in `out`. */
@@ -570,6 +617,12 @@ bool dkv_plain_has_answered_all(dkv_plain_connection *c);
 
 /* Counts bytes from the socket, and refreshes the clock. */
 void dkv_plain_note_received(dkv_plain_connection *c, size_t len);
+
+/* Only counts them. The caller has refreshed the clock since they came. */
+void dkv_plain_count_received(dkv_plain_connection *c, size_t len);
+
+/* The socket has taken so many bytes of dkv_plain_unsent. */
+void dkv_plain_count_sent(dkv_plain_connection *c, size_t len);
 
 /* Only while the node stops: whether the connection reads no further command, and otherwise whether
  * its answers stay here for now. Both change with time. */

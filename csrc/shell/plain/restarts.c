@@ -42,6 +42,7 @@ static bool is_between_commands(const dkv_plain_connection *c) {
 bool dkv_plain_has_arrived(dkv_redis_session *s) {
     const dkv_socket *socket = &dkv_plain_of(s)->socket;
     int bytes = 0;
+    if (dkv_plain_of(s)->has_read_ahead) return true;
     if (dkv_plain_of(s)->backlog.first || (socket->tls && socket->is_readable)) return true;
     return socket->fd >= 0 && !ioctl(socket->fd, FIONREAD, &bytes) && bytes;
 }
@@ -54,11 +55,24 @@ bool dkv_plain_has_answered_all(dkv_plain_connection *c) {
 
 void dkv_plain_note_received(dkv_plain_connection *c, size_t len) {
     dkv_host_refresh_clock(c->plain->host); /* a lease may have ended before these bytes came */
+    dkv_plain_count_received(c, len);
+}
+
+void dkv_plain_count_received(dkv_plain_connection *c, size_t len) {
     c->plain->redis.received_bytes += len;
     if (len) c->moved_ns = c->plain->host->now_ns;
     c->burst += len;
     if (len && c->burst >= LONG_BYTES)
         c->sends_till_ns = c->plain->host->now_ns + dkv_ns_of_ms(PAUSE_MS);
+}
+
+void dkv_plain_count_sent(dkv_plain_connection *c, size_t len) {
+    if (!len) return;
+    c->out_at += len;
+    c->plain->redis.sent_bytes += len;
+    c->moved_ns = c->plain->host->now_ns;
+    /* A client that reads late has not given up the commands that it has held up. */
+    if (c->backlog.first && c->waits == DKV_PLAIN_AWAITS_CLIENT) c->passed_ns = c->moved_ns;
 }
 
 static bool is_eager(const dkv_plain *plain) {

@@ -11,8 +11,18 @@
 #ifndef DKV_SERVER_INTERNAL_H
 #define DKV_SERVER_INTERNAL_H
 
+#include <stdlib.h>
+
 #include "plain/plain.h"
 #include "server/server.h"
+
+/* The number in a variable of the environment; 0 if it has none in this range. */
+static inline uint32_t dkv_number_for_tests(const char *name, int64_t least, int64_t most) {
+    const char *text = getenv(name);
+    int64_t number;
+    bool is_valid = text && dkv_slice_is_number(dkv_slice_of(text), &number);
+    return is_valid && number >= least && number <= most ? (uint32_t)number : 0;
+}
 
 /* ---- round.c ---- */
 

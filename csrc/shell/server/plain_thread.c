@@ -14,6 +14,7 @@
 
 #include "base/err.h"
 #include "base/grow.h"
+#include "host/cores.h"
 #include "node/departure.h"
 #include "rpc/thread.h"
 #include "script/script.h"
@@ -228,6 +229,19 @@ static dkv_redis_limits limits_of(const dkv_host_options *options) {
     return limits;
 }
 
+/* DKV_TEST_IO_THREADS replaces the default, and makes these threads help at any load. */
+static dkv_plain_io_options io_options_of(const dkv_host_options *options) {
+    const dkv_cluster_map *map = options->map;
+    if (options->limits.has_io_threads)
+        return (dkv_plain_io_options){.threads = options->limits.io_threads};
+    if (getenv("DKV_TEST_IO_THREADS")) {
+        uint32_t n = dkv_number_for_tests("DKV_TEST_IO_THREADS", 0, DKV_HOST_IO_THREADS_MAX);
+        return (dkv_plain_io_options){.threads = n, .is_forced = true};
+    }
+    unsigned nodes = dkv_nodes_on_host(map, &map->members[dkv_cluster_map_find(map, options->id)]);
+    return (dkv_plain_io_options){.threads = dkv_cores_io_threads(dkv_cores_usable(), nodes)};
+}
+
 static int watch(dkv_plain *plain, int fd) {
     struct epoll_event event = {.events = EPOLLIN | EPOLLET, .data.ptr = plain};
     return epoll_ctl(plain->epoll, EPOLL_CTL_ADD, fd, &event) ? DKV_ERR_NO_MEMORY : DKV_OK;
@@ -287,6 +301,7 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->last_arrived = &plain->arrived;
         plain->epoll = plain->wakes = plain->writers.epoll = plain->fetchers.epoll = -1;
         err = open_all(plain, address);
+        if (!err) err = dkv_plain_offload_open(plain, io_options_of(options));
         if (!err) {
             host->redis = &plain->redis;
             *out = plain;
@@ -333,6 +348,7 @@ void dkv_plain_stop(dkv_plain *plain) {
 
 void dkv_plain_del(dkv_plain *plain) {
     if (!plain) return;
+    dkv_plain_offload_close(plain);
     stop_listening(plain);
     dkv_plain_finish(plain);
     dkv_plain_close_all(plain);

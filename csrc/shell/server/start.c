@@ -289,14 +289,6 @@ static uint64_t script_clock(void) {
     return (uint64_t)used.tv_sec * 1000000 + (uint64_t)used.tv_nsec / 1000;
 }
 
-/* The number in a variable of the environment; 0 if it has none in this range. */
-static uint32_t number_for_tests(const char *name, int64_t least, int64_t most) {
-    const char *text = getenv(name);
-    int64_t number;
-    bool is_valid = text && dkv_slice_is_number(dkv_slice_of(text), &number);
-    return is_valid && number >= least && number <= most ? (uint32_t)number : 0;
-}
-
 static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_report *report,
                      char *why) {
     dkv_store *store;
@@ -313,11 +305,11 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
         .seed = dkv_host_random(),
         .timing = options->timing,
         .takes_addresses = options->takes_addresses,
-        .leaf_bytes = number_for_tests("DKV_TEST_LEAF_BYTES", 8, 1024),
-        .late_ms = number_for_tests("DKV_TEST_LATE_MS", 1, 60000),
+        .leaf_bytes = dkv_number_for_tests("DKV_TEST_LEAF_BYTES", 8, 1024),
+        .late_ms = dkv_number_for_tests("DKV_TEST_LATE_MS", 1, 60000),
         .run_script = dkv_script_run,
     };
-    uint32_t halvings = number_for_tests("DKV_TEST_HALVE_LIMITS", 1, 14);
+    uint32_t halvings = dkv_number_for_tests("DKV_TEST_HALVE_LIMITS", 1, 14);
     if (halvings) dkv_limits_halve(halvings);
     dkv_script_use_clock(script_clock);
     dkv_script_claim_version(options->plain_version);
