@@ -21,7 +21,8 @@ CLANG = ["CC=clang", "WERROR=1", "OPT=-O1 -g1"]
 C_BUILDS = {
     "gcc": ["CC=gcc", "WERROR=1"],
     "asan": [*CLANG, "SAN=address,undefined"],
-    "tsan": [*CLANG, "SAN=thread"],
+    # The suppressions of tests/c/tsan_quiet.h need gRPC as a shared library, also in dkv-node.
+    "tsan": [*CLANG, "SAN=thread", "ARCHIVES_LINK="],
     "shared-asan": ["CC=clang", "WERROR=1", "SAN=address,undefined", "LDFLAGS=-shared-libasan"],
     "plant": ["PLANT=1"],
     "fuzz": [*CLANG, "SAN=address,undefined,fuzzer-no-link", "CAMPAIGN_DIRS="],
