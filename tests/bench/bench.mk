@@ -7,6 +7,7 @@
 #   make bench-backlog   task queues with 100,000 waiting jobs, and without
 #   make bench-worst-day how long large requests take, and how long other keys wait meanwhile
 #   make bench-features  what eviction, tracking and events cost when they are on
+#   make bench-io-threads  how much of a node's work its I/O threads take over
 #   make bench-micro     the cost of hash, index and codec alone
 #   make bench-stages    where the CPU time of a put and a get goes (needs Linux's perf)
 #   make bench-open      how long a store with many records takes to open and to close
@@ -66,6 +67,12 @@ bench-worst-day: test-packages with-test
 
 bench-features: with-test
 	@$(PY) tests/bench/features.py $(BENCH_ARGS)
+
+.PHONY: bench-io-threads
+bench-io-threads: test-packages with-redis
+	@$(MAKE) -s --no-print-directory -f csrc/build.mk \
+	    build/release/loads/scale_load build/release/loads/slow_motion.so
+	@$(PY) tests/bench/io_threads.py $(BENCH_ARGS)
 
 bench-backlog: long-packages with-bench
 	@$(PY) tests/bench/backlog.py $(BENCH_ARGS)

@@ -77,6 +77,8 @@ class Load:
             command = [sys.executable, scale_clients.__file__, path, name, self.clients]
             command += [len(self._ids), *store.addresses]
         environment = os.environ | motion.environment | {"SLOW_MOTION_CLIENT": "1"}
+        if store.tls:
+            environment["LOAD_TLS"] = str(store.tls)
         self._process = subprocess.Popen(
             list(map(str, command)),
             stdin=subprocess.PIPE,
@@ -114,13 +116,14 @@ class Load:
         if self._row.fill:
             self._for_each_id(self._row.fill)
         for address in self._store.addresses if self._row.command == ADD_JOB else ():
-            with connect(address) as client:
+            with connect(address, self._store.tls) as client:
                 client.script_load(JOB)
 
     def _for_each_id(self, command: str) -> list[bytes | None]:
         replies, left = [], set(self._ids)
         for address, ids in self._store.ids_by_address(self._key, self._ids).items():
-            with connect(address) as client, client.pipeline(transaction=False) as pipeline:
+            client = connect(address, self._store.tls)
+            with client, client.pipeline(transaction=False) as pipeline:
                 for i in left.intersection(ids):
                     pipeline.execute_command(*with_id(command, i).split())
                 replies += pipeline.execute()

@@ -16,8 +16,13 @@ def with_id(text: str, number: int) -> str:
     return text.replace(ID, f"{number:06}")
 
 
-def connect(address: str) -> redis.Redis:
-    return redis.Redis.from_url(f"redis://{address}", socket_timeout=60, protocol=2)
+def connect(address: str, tls: Path | None = None) -> redis.Redis:
+    """`tls` is a directory of `dkv tls`."""
+    if not tls:
+        return redis.Redis.from_url(f"redis://{address}", socket_timeout=60, protocol=2)
+    files = {"ca_certs": "authority.pem", "certfile": "client.pem", "keyfile": "client.key"}
+    paths = {f"ssl_{name}": str(tls / file) for name, file in files.items()}
+    return redis.Redis.from_url(f"rediss://{address}", socket_timeout=60, protocol=2, **paths)
 
 
 class DkvCluster(DkvPlain):

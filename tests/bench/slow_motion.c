@@ -3,7 +3,8 @@
  * slow_motion.py preloads this library into servers and clients. Their clocks run `factor` times
  * slower, and their timeouts last that much longer. A server sleeps whenever it has used more CPU
  * time than has passed on its clock. So it has exactly one core, and queues and batches grow as on
- * a busy machine. Clients have no such limit. The environment has:
+ * a busy machine. Clients have no such limit. Each of dkv's I/O threads has a further core. The
+ * environment has:
  *
  *   SLOW_MOTION          the directory of the files "clock" and "used.PID"
  *   SLOW_MOTION_CLIENT   set in clients
@@ -14,7 +15,9 @@
 #include <limits.h>
 #include <linux/futex.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <stdarg.h>
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -22,6 +25,7 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
@@ -34,6 +38,11 @@
 #define CREDIT_NS 100000  /* it may catch up by so much after the scheduler has delayed it */
 #define LOOK_NS 50000     /* real time between two looks at its CPU time */
 #define WAIT_MAX_MS 200   /* longer waits end early, because the factor may change */
+
+#define IO_NAME "dkv-io"
+#define IO_THREADS_MAX 64
+#define IO_DEBT_NS 20000 /* like DEBT_NS; small, so that the threads share a batch evenly */
+#define WAKE_NS 20000    /* until a core that slept runs its thread */
 
 #define WEAK_CREDIT_NS 50000000 /* with a weight: real clocks do not shorten such delays */
 #define ERAS_MAX 1024
@@ -68,6 +77,23 @@ static struct {
     _Atomic int64_t pauses; /* sleeps that a real server would not have */
 } * used;                   /* NULL in a client */
 
+/* dkv's I/O threads. */
+static struct {
+    clockid_t clocks[IO_THREADS_MAX];
+    _Atomic int n;
+    _Atomic int64_t slept_ns; /* their CPU time in this library's sleeps */
+    _Atomic int64_t begun_ns; /* when the server's core has begun the latest batch ... */
+    _Atomic int64_t ended_ns; /* ... and when the slowest of their cores will have ended it */
+} io;
+
+/* The core of an I/O thread. */
+static _Thread_local struct {
+    bool is_io;
+    int64_t counted_ns; /* the thread's CPU time so far ... */
+    int64_t free_ns;    /* ... and when its core will have done that work */
+    int64_t counted_era;
+} own;
+
 static void *map_file(const char *name, size_t len) {
     char path[PATH_MAX];
     snprintf(path, sizeof path, "%s/%s", getenv("SLOW_MOTION"), name);
@@ -97,7 +123,7 @@ static struct timespec spec_of(int64_t ns) {
 }
 
 static int64_t real_ns(clockid_t id) {
-    struct timespec t;
+    struct timespec t = {0};
     REAL(clock_gettime)(id, &t);
     return ns_of(&t);
 }
@@ -134,34 +160,75 @@ static void sleep_for(int64_t ns) {
     int64_t before_ns = real_ns(CLOCK_THREAD_CPUTIME_ID);
     struct timespec t = spec_of(ns * factor());
     nanosleep(&t, NULL);
-    used->extra_ns -= real_ns(CLOCK_THREAD_CPUTIME_ID) - before_ns;
+    int64_t cost_ns = real_ns(CLOCK_THREAD_CPUTIME_ID) - before_ns;
+    used->extra_ns -= cost_ns;
+    if (!own.is_io) return;
+    io.slept_ns += cost_ns;
+    own.counted_ns += cost_ns;
+}
+
+static bool is_paced(void) {
+    return used && factor() * shared->weight != 1;
+}
+
+/* The CPU time of the server without its I/O threads. */
+static int64_t server_cpu_ns(void) {
+    int64_t io_ns = -io.slept_ns;
+    for (int i = 0; i < io.n; i++) io_ns += real_ns(io.clocks[i]);
+    return real_ns(CLOCK_PROCESS_CPUTIME_ID) + used->extra_ns - io_ns;
+}
+
+/* Returns when the server's core will have done its work so far, and has waited until `until_ns`.
+ */
+static int64_t charge(int64_t until_ns) {
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static int64_t counted_ns, free_ns, counted_era;
+    pthread_mutex_lock(&lock);
+    int64_t cpu_ns = server_cpu_ns(), now_ns = slow_ns();
+    int64_t weight = shared->weight;
+    int64_t credit_ns = weight > 1 ? WEAK_CREDIT_NS : CREDIT_NS;
+    if (free_ns < now_ns - credit_ns) free_ns = now_ns - credit_ns;
+    if (counted_era == shared->latest) free_ns += (cpu_ns - counted_ns) * weight;
+    if (free_ns < until_ns) free_ns = until_ns;
+    counted_era = shared->latest;
+    counted_ns = cpu_ns;
+    int64_t result_ns = free_ns;
+    pthread_mutex_unlock(&lock);
+    return result_ns;
+}
+
+static void pause_if_ahead(int64_t free_ns, int64_t most_ns) {
+    int64_t debt_ns = free_ns - slow_ns();
+    if (debt_ns <= most_ns) return;
+    int error = errno;
+    sleep_for(debt_ns);
+    used->pauses++;
+    errno = error;
 }
 
 /* Sleeps until one core would have done the server's work so far. Call it before anything that
  * other processes can notice. */
 static void keep_pace(void) {
-    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
     static _Atomic int64_t looked_ns;
-    static int64_t counted_ns, free_ns, counted_era;
-    if (!used || factor() * shared->weight == 1) return;
+    if (!is_paced() || own.is_io) return;
     if (real_ns(CLOCK_MONOTONIC) - looked_ns < LOOK_NS) return;
-    int error = errno;
-    pthread_mutex_lock(&lock);
-    int64_t cpu_ns = real_ns(CLOCK_PROCESS_CPUTIME_ID) + used->extra_ns, now_ns = slow_ns();
-    int64_t weight = shared->weight;
-    int64_t credit_ns = weight > 1 ? WEAK_CREDIT_NS : CREDIT_NS;
-    if (free_ns < now_ns - credit_ns) free_ns = now_ns - credit_ns;
-    if (counted_era == shared->latest) free_ns += (cpu_ns - counted_ns) * weight;
-    counted_era = shared->latest;
-    counted_ns = cpu_ns;
-    int64_t debt_ns = free_ns - now_ns;
+    int64_t free_ns = charge(0);
     looked_ns = real_ns(CLOCK_MONOTONIC);
-    pthread_mutex_unlock(&lock);
-    if (debt_ns > DEBT_NS * weight) {
-        sleep_for(debt_ns);
-        used->pauses++;
-    }
-    errno = error;
+    pause_if_ahead(free_ns, DEBT_NS * shared->weight);
+}
+
+/* The same for the core of an I/O thread. Call it after each job. */
+static void keep_own_pace(void) {
+    if (!own.is_io || !is_paced()) return;
+    int64_t cpu_ns = real_ns(CLOCK_THREAD_CPUTIME_ID), ended_ns = io.ended_ns;
+    if (own.counted_era == shared->latest)
+        own.free_ns += (cpu_ns - own.counted_ns) * shared->weight;
+    own.counted_era = shared->latest;
+    own.counted_ns = cpu_ns;
+    while (ended_ns < own.free_ns &&
+           !atomic_compare_exchange_weak(&io.ended_ns, &ended_ns, own.free_ns))
+        continue;
+    pause_if_ahead(own.free_ns, IO_DEBT_NS);
 }
 
 int fdatasync(int fd) {
@@ -174,7 +241,15 @@ int fdatasync(int fd) {
 
 ssize_t send(int fd, const void *bytes, size_t len, int flags) {
     keep_pace();
-    return REAL(send)(fd, bytes, len, flags);
+    ssize_t n = REAL(send)(fd, bytes, len, flags);
+    keep_own_pace();
+    return n;
+}
+
+ssize_t recv(int fd, void *to, size_t len, int flags) {
+    ssize_t n = REAL(recv)(fd, to, len, flags);
+    keep_own_pace();
+    return n;
 }
 
 /* Nodes use this function for peers and for dkv's own clients, but not for Redis clients. */
@@ -187,6 +262,44 @@ ssize_t sendmsg(int fd, const struct msghdr *message, int flags) {
 ssize_t write(int fd, const void *bytes, size_t len) {
     if (len != sizeof(uint64_t)) keep_pace(); /* these mostly wake a thread, under a lock */
     return REAL(write)(fd, bytes, len);
+}
+
+/* ---- I/O threads ---- */
+
+int pthread_setname_np(pthread_t thread, const char *name) {
+    if (used && strcmp(name, IO_NAME) == 0) {
+        if (io.n == IO_THREADS_MAX || pthread_getcpuclockid(thread, &io.clocks[io.n])) abort();
+        io.n++;
+    }
+    return REAL(pthread_setname_np)(thread, name);
+}
+
+/* dkv uses semaphores only to begin and to end a batch (plain/io_threads.c). Real threads run too
+ * early, so these two functions pass on the time of their cores: a batch begins when the server's
+ * core gets there, and that core is idle until the last thread's core has finished. */
+int sem_post(sem_t *semaphore) {
+    if (io.n && !own.is_io && is_paced()) io.begun_ns = charge(0);
+    keep_own_pace();
+    return REAL(sem_post)(semaphore);
+}
+
+static bool has_io_name(void) {
+    char name[16] = "";
+    prctl(PR_GET_NAME, name);
+    return strcmp(name, IO_NAME) == 0;
+}
+
+int sem_wait(sem_t *semaphore) {
+    int result = REAL(sem_wait)(semaphore);
+    if (result || !io.n) return result;
+    own.is_io = own.is_io || has_io_name();
+    if (!is_paced()) return 0;
+    if (!own.is_io) {
+        charge(io.ended_ns + WAKE_NS);
+    } else if (own.free_ns < io.begun_ns + WAKE_NS) {
+        own.free_ns = io.begun_ns + WAKE_NS;
+    }
+    return 0;
 }
 
 /* ---- timeouts ---- */

@@ -30,6 +30,7 @@ class SlowMotion:
         self.environment = {
             "LD_PRELOAD": str(TREE_LOADS / "slow_motion.so"),
             "SLOW_MOTION": str(directory),
+            "DKV_TEST_IO_THREADS": "0",  # unless they are configured, on large machines too
         }
         (directory / "clock").write_bytes(bytes(8 * (ERAS + 3 * ERAS_MAX)))
         self._clock = shared_numbers(directory / "clock")
