@@ -164,6 +164,22 @@ static void postponed_connections_keep_their_bytes(void) {
     end_scene(&s, &expected);
 }
 
+/* A postponed connection may have sent its last answer before its session noticed that it is idle.
+ * If the next command seemed to follow that write, an overloaded node could not refuse it. */
+static void a_pipeline_ends_before_the_next_bytes_are_seen(void) {
+    scene s = begin_scene();
+    dkv_buf expected = {0};
+    for (dkv_plain_connection *c = s.host->plain->connections; c; c = c->next)
+        c->session.n_writes = 1;
+    for (unsigned i = 0; i < CLIENTS; i++) send_bytes(s.fds[i], dkv_slice_of("PI"));
+    run_round(&s);
+    for (dkv_plain_connection *c = s.host->plain->connections; c; c = c->next)
+        CHECK(c->session.has_more && c->session.n_writes == 0);
+    for (unsigned i = 0; i < CLIENTS; i++) send_bytes(s.fds[i], dkv_slice_of("NG\r\n"));
+    append(&expected, "+PONG\r\n");
+    end_scene(&s, &expected);
+}
+
 /* Appends an ECHO of bytes that no other call uses, and its answer. */
 static void add_echo(dkv_buf *command, dkv_buf *expected) {
     char text[16];
@@ -210,6 +226,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_batch_ends_when_each_job_has_run_once),
     CHECK_TEST(a_command_is_not_older_than_its_bytes),
     CHECK_TEST(postponed_connections_keep_their_bytes),
+    CHECK_TEST(a_pipeline_ends_before_the_next_bytes_are_seen),
     CHECK_TEST(the_rest_of_a_partial_send_follows),
 };
 

@@ -99,7 +99,7 @@ static size_t unread_len(const dkv_plain_connection *c) {
 }
 
 static bool has_input(const dkv_plain_connection *c) {
-    return c->socket.fd >= 0 && (c->backlog.first || c->socket.is_readable);
+    return c->socket.fd >= 0 && (c->has_read_ahead || c->backlog.first || c->socket.is_readable);
 }
 
 /* Whether the session can use more bytes. Refused commands need no room for their answers. */
@@ -112,8 +112,12 @@ static bool fills_backlog(const dkv_plain_connection *c) {
     return dkv_plain_sends_ahead(c) && !c->backlog.is_clogged;
 }
 
-/* Reads the next bytes from the backlog or the socket. */
+/* Takes the next bytes from an I/O thread, the backlog or the socket. */
 static void receive(dkv_plain_connection *c, size_t least) {
+    if (c->has_read_ahead) {
+        c->has_read_ahead = false;
+        return;
+    }
     size_t before = unread_len(c);
     if (c->session.is_stranger) least = DKV_REDIS_STRANGER_MAX;
     if (c->backlog.first) {
@@ -240,8 +244,8 @@ static bool begin(dkv_plain_connection *c) {
 
 static void run_session(dkv_plain_connection *c) {
     dkv_redis_session *s = &c->session;
-    c->socket.in_at +=
-        dkv_redis_run(s, unread_len(c) ? dkv_socket_left(&c->socket) : (dkv_slice){0});
+    bool has_bytes = unread_len(c) && !c->has_read_ahead;
+    c->socket.in_at += dkv_redis_run(s, has_bytes ? dkv_socket_left(&c->socket) : (dkv_slice){0});
     c->socket.needed = s->needed;
     switch (s->waits) {
     case DKV_REDIS_AWAITS_OWNER: break;
@@ -275,6 +279,7 @@ static void shut(dkv_plain_connection *c) {
     c->is_shut = true;
     dkv_plain_backlog_free(c);
     c->socket.in.len = c->socket.in_at = c->socket.needed = 0;
+    c->has_read_ahead = false;
     if (c->socket.is_finished) dkv_plain_end(c);
 }
 
@@ -318,7 +323,7 @@ static bool is_over(dkv_plain_connection *c) {
 }
 
 static void run_commands(dkv_plain_connection *c) {
-    c->is_delayed = c->has_read_ahead = false;
+    c->is_delayed = false;
     dkv_plain_check_timeout(c);
     if (c->is_shut && c->socket.is_readable && c->socket.fd >= 0) {
         receive(c, DKV_REDIS_PORTION_BYTES);

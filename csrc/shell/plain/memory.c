@@ -67,6 +67,7 @@ void dkv_plain_release(dkv_plain_connection *c) {
     dkv_buf_free(&c->socket.in);
     dkv_plain_backlog_free(c);
     c->socket.in_at = c->socket.needed = c->out_at = 0;
+    c->has_read_ahead = false;
     dkv_plain_count(c);
 }
 

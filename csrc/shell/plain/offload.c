@@ -15,8 +15,10 @@
  *    before these bytes came.
  * 6. The thread with the lock serves strangers and backlogs alone, and all connections while the
  *    node stops or memory is scarce (memory.c). It also receives the rest of a long command.
- * 7. If the round is full before a connection's turn, the bytes stay in its buffer. Such buffers
- *    must not make memory scarce, so receiving ahead ends at half of that mark. */
+ * 7. The session sees the bytes only at the point of its turn where it would have received them.
+ *    So it decides as without threads, for example whether a pipeline has ended. If the round is
+ *    full before that, the bytes stay in the connection's buffer. Such buffers must not make memory
+ *    scarce, so receiving ahead ends at half of that mark. */
 #include <errno.h>
 #include <stdlib.h>
 #include <time.h>
