@@ -28,8 +28,10 @@ def forced(monkeypatch):
 def reports(monkeypatch, tmp_path):
     """Gives nodes the thread sanitizer. Returns a function that reads its reports."""
     header = (support.ROOT / "tests/c/tsan_quiet.h").read_text()
+    lines = re.findall(r'"(.*)\\n"', header)
+    lines.append("thread:libgpr.so")  # a node may exit before gRPC has joined its own threads
     suppressions = tmp_path / "suppressions"
-    suppressions.write_text("\n".join(re.findall(r'"(.*)\\n"', header)) + "\n")
+    suppressions.write_text("".join(f"{line}\n" for line in lines))
     monkeypatch.setenv("DKV_NODE", str(support.make("tsan", "node") / "bin/dkv-node"))
     monkeypatch.setenv("TSAN_OPTIONS", f"suppressions={suppressions} log_path={tmp_path}/report")
     return lambda: "".join(path.read_text() for path in sorted(tmp_path.glob("report.*")))
