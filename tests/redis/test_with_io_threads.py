@@ -16,7 +16,7 @@ HERE = Path(__file__)
 FILES = sorted(path.name for path in HERE.parent.glob("test_*.py") if path != HERE)
 FEW = ["test_redis_sessions.py", "test_redis_tls.py", "test_redis_waiting.py"]
 QUICK = "not slow and not long and not release"
-NO_TESTS = 5  # pytest's exit status
+SOME_FAILED, NO_TESTS = 1, 5  # exit statuses of pytest
 
 
 @pytest.fixture(autouse=True)
@@ -72,3 +72,12 @@ def test_those_pass_that_need_the_machine_alone():
 def test_the_quick_tests_pass_with_the_thread_sanitizer(reports):
     status = run_tests(FILES, QUICK)
     assert (reports(), status) == ("", 0)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("file", FILES)
+def test_the_thread_sanitizer_finds_nothing_in_the_slow_tests(reports, file):
+    """Some of them bound a node's memory or have deadlines, which the sanitizer breaks. So only
+    test_each_file_passes judges their results."""
+    status = run_tests([file], "slow and not long and not release")
+    assert reports() == "" and status in (0, SOME_FAILED, NO_TESTS)
