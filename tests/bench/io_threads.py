@@ -99,7 +99,7 @@ def measure(threads: int, options: argparse.Namespace) -> Iterator[tuple[str, Ru
                 text = f"I/O threads {run.io_us:5.1f} µs  rest {run.rest_us:5.1f} µs"
             else:
                 result = scale.measure(row, store, motion, options)
-                run = Run(result.errors, rate=result.rate)
+                run = Run(result.errors, rate=result.per_second)
                 text = f"{run.rate:8,.0f} per second  late {result.late:.2f}"
             print(f"{row:14} {threads} threads  {text}  errors {run.errors}", flush=True)
             yield row, run

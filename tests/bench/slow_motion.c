@@ -86,6 +86,8 @@ static struct {
     _Atomic int64_t ended_ns; /* ... and when the slowest of their cores will have ended it */
 } io;
 
+static _Thread_local bool leads_batch; /* this thread has begun one, and not awaited it yet */
+
 /* The core of an I/O thread. */
 static _Thread_local struct {
     bool is_io;
@@ -210,7 +212,7 @@ static void pause_if_ahead(int64_t free_ns, int64_t most_ns) {
  * other processes can notice. */
 static void keep_pace(void) {
     static _Atomic int64_t looked_ns;
-    if (!is_paced() || own.is_io) return;
+    if (!is_paced() || own.is_io || leads_batch) return;
     if (real_ns(CLOCK_MONOTONIC) - looked_ns < LOOK_NS) return;
     int64_t free_ns = charge(0);
     looked_ns = real_ns(CLOCK_MONOTONIC);
@@ -278,7 +280,10 @@ int pthread_setname_np(pthread_t thread, const char *name) {
  * early, so these two functions pass on the time of their cores: a batch begins when the server's
  * core gets there, and that core is idle until the last thread's core has finished. */
 int sem_post(sem_t *semaphore) {
-    if (io.n && !own.is_io && is_paced()) io.begun_ns = charge(0);
+    if (io.n && !own.is_io && !leads_batch && is_paced()) {
+        io.begun_ns = charge(0);
+        leads_batch = true;
+    }
     keep_own_pace();
     return REAL(sem_post)(semaphore);
 }
@@ -290,6 +295,8 @@ static bool has_io_name(void) {
 }
 
 int sem_wait(sem_t *semaphore) {
+    if (leads_batch) charge(0); /* its own share of the jobs */
+    leads_batch = false;
     int result = REAL(sem_wait)(semaphore);
     if (result || !io.n) return result;
     own.is_io = own.is_io || has_io_name();
