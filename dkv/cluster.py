@@ -103,7 +103,9 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
     - `machines`: such as `["db1", "admin@db2", "db3=10.0.0.3"]`. After "=" comes the address for
       nodes and clients; default: the one that ssh reaches. The nodes go to the machines in turn.
       `port` is that of the first node on each machine; default: 7001, or the next free one.
-    - `systemd`: whether to install each node as a service, as root or with sudo.
+    - `systemd`: whether to install each node as a service, as root or with sudo. With more
+      `nodes` than `machines`, a key's copies stay on different machines, and the memory limits that
+      you don't set are divided among a machine's nodes.
     - `faults`: whether `partition`, `fill_disk` and the other faults of links and disks work.
     - `remote_directory`: where the machines keep the nodes. Default: ~/.local/state/dkv/nodes.
     - `ssh_config`: a file for `ssh -F`, instead of the user's configuration.
@@ -465,6 +467,9 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
         other node without a zone causes a warning there.
         Like `Plan.apply`, it refuses a change that cannot fit, or while a member stays down.
 
+        If systemd runs several nodes on each machine, and you name a new `machine` but no `node`,
+        it gets as many nodes as the others. The result is the id of the first one.
+
         >>> cluster.add()
         'n4'
         >>> cluster.remove("n4")
@@ -477,13 +482,21 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
 
         With teams, the members of incomplete teams leave first, and then whole teams.
 
+        With systemd, new nodes go to the present machines. If a machine then has more nodes than
+        any had before, the memory limits are divided again, and a rolling restart follows.
+
         >>> cluster.resize(5)
         >>> cluster.nodes
         ('n1', 'n2', 'n3', 'n4', 'n5')
         >>> cluster.resize(3)
         """
         self._membership.end_joining()
-        if nodes > len(self.nodes):
+        if nodes >= len(self.nodes) and self._site.setup.systemd:
+            counts = {name: len(ids) for name, ids in self._machines().members_by_machine().items()}
+            for _ in range(nodes - len(self.nodes)):
+                counts[min(counts, key=counts.__getitem__)] += 1
+            self._fill_machines(counts)
+        elif nodes > len(self.nodes):
             self._membership.grow([None] * (nodes - len(self.nodes)))
         elif nodes < len(self.nodes):
             self._membership.learn_ring()  # a client may have regrouped the cluster
@@ -503,14 +516,19 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
 
         The new one runs on `machine`, in `zone`; default: those of `node`. In another zone, it may
         get other keys. Can be repeated like `add`.
+
+        `node` can also be a machine. Then all its nodes are replaced in one change, and the result
+        is the id of the first new one.
         """
         return self._join(new, node, machine, zone)
 
     @exclusive
     def remove(self, node: str) -> None:
-        """Removes `node`, running or dead, when its keys are on other nodes. Its process ends."""
-        self._find(node)
-        self._membership.remove(node)
+        """Removes `node`, running or dead, when its keys are on other nodes. Its process ends.
+
+        `node` can also be a machine. Then all its nodes leave in one change.
+        """
+        self._membership.remove([self._find(id).id for id in self._nodes_called(node)])
         self._update_backup(only_if_moved=True)
 
     @exclusive
@@ -522,10 +540,30 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
         zone: str = "",
         regroup: bool = False,
     ) -> str:
-        id = self._membership.join(node, replaced, machine, zone, regroup)
-        self._warn_of_full([self._processes[id]])
+        ids: list[str] = []
+        old = [] if replaced is None else self._nodes_called(replaced)
+        if len(old) > 1:
+            if node or not machine:
+                raise InvalidArgumentError(
+                    f"{replaced} has several nodes: name a new machine for them, and no new node"
+                )
+            with self._machines().allowing(len(old)):
+                ids = self._membership.replace_all(old, machine, zone)
+        elif machine and not (node or old) and self._shares_machines():
+            ids = self._membership.fill({machine: self._machines().most_members()}, zone, regroup)
+        ids = ids or [self._membership.join(node, old[0] if old else None, machine, zone, regroup)]
+        self._warn_of_full([self._processes[id] for id in ids])
         self._update_backup(only_if_moved=True)
-        return id
+        return ids[0]
+
+    def _nodes_called(self, name: str) -> list[str]:
+        """The nodes on the machine with this name. For any other name, only that name."""
+        if isinstance(self._site, Machines) and name not in self._processes:
+            return self._site.nodes_on(name) or [name]
+        return [name]
+
+    def _shares_machines(self) -> bool:
+        return isinstance(self._site, Machines) and self._site.nodes_per_machine > 1
 
     # ---- faults ----
 
@@ -567,6 +605,8 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
     @exclusive
     def rolling_restart(self, *, timeout: float = 300.0) -> None:
         """Restarts all nodes, one after the other, each when all others have caught up.
+
+        With systemd, the nodes of a machine restart together, unless they hold the same keys.
 
         Raises `TimeoutError` if this takes more than `timeout` seconds for one node, and
         `PreconditionError` if a node is not running. Then it stops no further node.
@@ -644,7 +684,7 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
     ) -> None:
         ended = [id for id in nodes if not self.alive(id)]
         for id in ended:
-            with self._switched(id):
+            with self._switched([id]):
                 self.start(id)
         self._restart_each([id for id in nodes if id not in ended], timeout, switches=True)
         self._site.upgraded(path, wheel)
@@ -652,34 +692,57 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
     def _restart_each(
         self, nodes: Sequence[str], timeout: float, *, switches: bool = False
     ) -> None:
+        waiting = list(nodes)
         with self.client() as client:
-            for node in nodes:
+            while waiting:
                 for other in self.nodes:
                     self._running(other)
-                self._site.check_restart(nodes if node == nodes[0] else [node])
+                self._site.check_restart(nodes if len(waiting) == len(nodes) else waiting[:1])
                 _restart.wait(client, timeout)
-                with self._switched(node) if switches else contextlib.nullcontext():
-                    self.restart(node, timeout=timeout)
+                group = self._next_to_restart(client, waiting)
+                with self._switched(group) if switches else contextlib.nullcontext():
+                    self._restart_group(group, timeout)
+                waiting = [id for id in waiting if id not in group]
+
+    def _restart_group(self, nodes: Sequence[str], timeout: float) -> None:
+        """Like `restart`, for the result of `_next_to_restart`."""
+        if len(nodes) == 1:
+            self.restart(nodes[0], timeout=timeout)
+            return
+        for node in nodes:
+            self._running(node, "restart")
+        self._machines().restart_together(nodes)
+        for node in nodes:
+            self._note("start", node)
+        self.wait_ready()
+        with self.client() as client:
+            for node in nodes:
+                _restart.wait(client, timeout, node)
 
     @contextlib.contextmanager
-    def _switched(self, node: str) -> Iterator[None]:
-        """Gives `node` its staged program. Goes back if the block fails and leaves it down."""
-        process = self._processes[node]
-        process.switch()
+    def _switched(self, nodes: Sequence[str]) -> Iterator[None]:
+        """Gives nodes their staged program. Those that a failing block leaves down go back."""
+        processes = [self._processes[id] for id in nodes]
+        for process in processes:
+            process.switch()
         try:
             yield
         except Error as error:
-            if not process.is_down():
+            if not (down := [one for one in processes if one.is_down()]):
                 raise
             try:
-                process.switch_back()
-                process.end(signal.SIGKILL)
-                self.start(node)
-                error.message += f"\nThe upgrade has stopped: {process} runs its former program."
+                for process in down:
+                    process.switch_back()
+                    process.end(signal.SIGKILL)
+                for process in down:
+                    self.start(process.id)
+                outcome = ", and ".join(f"{one} runs its former program" for one in down)
+                error.message += f"\nThe upgrade has stopped: {outcome}."
             except Error as second:
                 error.message += f"\nGoing back to its former program has failed too: {second}"
             raise
-        process.drop_former()
+        for process in processes:
+            process.drop_former()
 
     @exclusive
     def start(self, node: str, *, wait: bool = True) -> None:

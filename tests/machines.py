@@ -194,21 +194,32 @@ class Server(Machine):
 
 SYSTEMCTL = """
     # Stands in for systemd: runs the commands of the unit.
-    unit=/etc/systemd/system/dkv-node.service
+    for name; do :; done
+    unit=/etc/systemd/system/$name.service slot=${name#dkv-node}
     [ "$(id -u)" = 0 ] || exit 4
-    pid=$(cat /run/pid 2>/dev/null) && [ -e "/proc/$pid" ] || pid=0
+    pid=$(cat "/run/pid$slot" 2>/dev/null) && [ -e "/proc/$pid" ] || pid=0
     case $* in
     *dkv-backup) exec backup-service "$@" ;;
     *MainPID*) echo "$pid" ;;
     *ExecMainCode*) echo 0 ;;
-    *enable*) ln -sf "$unit" /etc/enabled ;;
-    *disable*) rm /etc/enabled ;;
-    start*)
-        DKV_OPTIONS=$(sed -n s/^DKV_OPTIONS=//p /etc/default/dkv-node)
+    *enable*) ln -sf "$unit" "/etc/enabled$slot" ;;
+    *disable*) rm "/etc/enabled$slot" ;;
+    "--no-block restart"*)
+        shift 2
+        echo "$*" >>/run/restarts
+        for name; do systemctl restart "$name" >/dev/null 2>&1 & done ;;
+    restart*)
+        kill "$pid"; kill -CONT "$pid"
+        while [ -e "/proc/$pid" ]; do sleep 0.05; done
+        exec systemctl start "$name" ;;
+    start*) exec flock -o "/run/starting$slot" systemctl launch "$name" ;;
+    launch*)
+        [ "$pid" = 0 ] || exit 0
+        DKV_OPTIONS=$(sed -n s/^DKV_OPTIONS=//p "$(sed -n s/^EnvironmentFile=-//p $unit)")
         mkdir -p "/var/lib/$(sed -n s/^StateDirectory=//p $unit)"
-        eval "$(sed -n s/^ExecStartPre=//p $unit)" >>/run/journal 2>&1 || exit 1
-        eval "exec setsid $(sed -n s/^ExecStart=//p $unit)" >>/run/journal 2>&1 &
-        echo $! >/run/pid ;;
+        eval "$(sed -n s/^ExecStartPre=//p $unit)" >>"/run/journal$slot" 2>&1 || exit 1
+        eval "exec setsid $(sed -n s/^ExecStart=//p $unit)" >>"/run/journal$slot" 2>&1 &
+        echo $! >"/run/pid$slot" ;;
     *stop*) [ "$pid" = 0 ] || kill "$pid" 2>/dev/null || : ;;
     esac
 """
@@ -224,7 +235,7 @@ def imitate_systemd(server):
     (server.directory / "run/systemd/system").mkdir(parents=True)
     server.install("systemctl", SYSTEMCTL)
     server.install("flock", 'exec /usr/bin/flock "$@"')
-    server.install("journalctl", "cat /run/journal")
+    server.install("journalctl", 'for name; do :; done; cat "/run/journal${name#dkv-node}"')
     server.install("useradd", "echo dkv:x:0:0::/:/bin/false >> /etc/passwd")
     server.install("sudo", 'shift; unset SSH_CONNECTION; exec /usr/bin/unshare -r "$@"')
     server.power_on()

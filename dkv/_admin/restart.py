@@ -113,12 +113,13 @@ def remarks(status: "NodeStatus | None", replication: int) -> Iterator[str]:
 
 
 def wait(
-    client: "Client", timeout: float, only: str | None = None, *, without: str | None = None
+    client: "Client", timeout: float, only: str | None = None, *, without: Collection[str] = ()
 ) -> None:
     """Waits until no node is an obstacle, or the node `only` is none. `without` doesn't count."""
     deadline, pause = time.monotonic() + timeout, POLL_S
     while True:
-        found = obstacles(client.status(timeout=STATUS_TIMEOUT_S), without)
+        answers = client.status(timeout=STATUS_TIMEOUT_S)
+        found = obstacles({node: one for node, one in answers.items() if node not in without})
         found = {node: what for node, what in found.items() if only in (None, node)}
         if not found:
             return

@@ -23,7 +23,7 @@ from dkv._admin import backup_watch
 from dkv._cluster import pem, programs, wheels
 from dkv._cluster.machines import Machines
 from dkv._cluster.remote import Remote
-from dkv._cluster.service import BACKUP_HOME, BACKUP_RECORD, DIRECTORY
+from dkv._cluster.service import BACKUP_HOME, BACKUP_RECORD, DIRECTORY, in_slot
 from dkv._cluster.site import SEEDS_MAX
 from dkv._version import __version__
 from dkv._warn import warn
@@ -64,7 +64,7 @@ _UNIT = """\
 # `dkv deploy` rewrites this file. For your own settings, use: systemctl edit dkv-backup
 [Unit]
 Description=Continuous backup of the dkv key-value store
-After=dkv-node.service
+After={node_unit}.service
 RequiresMountsFor={folder}
 StartLimitIntervalSec=0
 
@@ -91,7 +91,7 @@ ProtectSystem=strict
 ReadWritePaths={folder}
 
 [Install]
-WantedBy=dkv-node.service
+WantedBy={node_unit}.service
 """
 
 _RECEIVE = 'check; umask 022; rm -rf "$venv"; mkdir -p "$venv"; head -c "$size" >"$venv/$name"'
@@ -289,13 +289,18 @@ class BackupService:
         """Keeps the present nodes, and adds the last ones: the first has most Redis clients."""
         processes, count = self._site.processes, 1 if backup.url.startswith("/") else 2
         zones = {one.id: one.zone for one in self._site.ring.members if one.id in processes}
-        chosen = [id for id in backup.nodes if id in zones][:count]
+        by_host = {processes[id].host: id for id in backup.nodes if id in zones}
+        chosen = list(by_host.values())[:count]
 
         def rank(id: str) -> tuple[bool, bool, str]:
             return processes[id].state == "running", zones[id] not in map(zones.get, chosen), id
 
-        while len(chosen) < min(count, len(zones)):
-            chosen.append(max(zones.keys() - chosen, key=rank))
+        def elsewhere() -> list[str]:
+            taken = {processes[id].host for id in chosen}
+            return [id for id in zones if processes[id].host not in taken]
+
+        while len(chosen) < count and elsewhere():
+            chosen.append(max(elsewhere(), key=rank))
         return chosen
 
     def _start(self, backup: Backup) -> None:
@@ -353,11 +358,12 @@ class BackupService:
 
     def _launch(self, process: Remote, backup: Backup, venv: str) -> None:
         folder = backup.url if backup.url.startswith("/") else ""
-        variables = backup.variables | {"DKV_TLS": f"{DIRECTORY}/backup" if self._site.tls else ""}
+        files = f"{process.place.directory}/backup"
+        variables = backup.variables | {"DKV_TLS": files if self._site.tls else ""}
         if bundle := backup.files.get(CA_BUNDLE, ""):
-            variables[CA_BUNDLE] = f"{DIRECTORY}/backup/s3.pem"
+            variables[CA_BUNDLE] = f"{files}/s3.pem"
         lines = "".join(f"{name}={_quoted(value)}\n" for name, value in variables.items())
-        text = _unit(backup, process.id, venv, folder)
+        text = _unit(backup, process.id, venv, folder, process.place.slot)
         self._send_seeds(process)
         process._run(
             _START,
@@ -390,7 +396,7 @@ def _log_end(process: Remote) -> str:
     return f"its log on {process.shell.destination} ends with:\n{process._run(_LOG).strip()}"
 
 
-def _unit(backup: Backup, node: str, venv: str, folder: str) -> str:
+def _unit(backup: Backup, node: str, venv: str, folder: str, slot: int = 1) -> str:
     from dkv._backup.standby import EXIT_LEFT
 
     options = [f"{name}={value}" for name, values in backup.options.items() for value in values]
@@ -399,7 +405,8 @@ def _unit(backup: Backup, node: str, venv: str, folder: str) -> str:
     options.append(f"--next-to={node}")
     arguments = " ".join(map(_quoted, [*options, backup.url])).replace("$", "$$")
     unit = _UNIT.format(
-        directory=DIRECTORY,
+        directory=in_slot(DIRECTORY, slot),
+        node_unit=in_slot("dkv-node", slot),
         python=f"{venv}/bin/python",
         arguments=arguments,
         has_left=EXIT_LEFT,

@@ -41,6 +41,7 @@ class Deployment(Site[Remote]):
         super().__init__(setup)
         self.phase = "copying"
         self.epoch = 0  # of the latest cluster map that an operator has seen
+        self.nodes_per_machine: int = 1  # for which the memory limits are divided
         self._reported: Iterable[str] = ()  # the members, if a node has named them
         self.abandoned: set[str] = set()  # former nodes whose machines may come back
         self.logins: dict[str, str] = {}  # this operator's own names for machines
@@ -82,6 +83,7 @@ class Deployment(Site[Remote]):
         self.phase, self._first = record["phase"], record["first"]
         self.epoch, self.abandoned = former.get("epoch", 0), set(former["abandoned"])
         self._first_port = record.get("first_port", FIRST_PORT)
+        self.nodes_per_machine = record.get("nodes_per_machine", 1)
         is_kept = re.fullmatch(rf"{wheels.FOLDER}/\w+/[^/]+", record.get("wheel", ""))
         self.wheel = self.directory / is_kept[0] if is_kept else None
         places = {id: Place(**place) for id, place in record["places"].items()}
@@ -170,9 +172,11 @@ class Deployment(Site[Remote]):
             "ssh_config": self._ssh_config,
             "logins": self.logins,
             "setup": dataclasses.asdict(self.setup),
-            "places": {id: dataclasses.asdict(one.place) for id, one in self.processes.items()},
+            "places": {id: one.place.recorded() for id, one in self.processes.items()},
             "cache": self.sync.cache(),
         }
+        if self.nodes_per_machine > 1:
+            record["nodes_per_machine"] = self.nodes_per_machine
         more = {"epoch": self.epoch, "abandoned": sorted(self.abandoned), "machines": record}
         return super()._description() | more
 

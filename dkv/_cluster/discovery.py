@@ -1,6 +1,5 @@
 """Rebuilds an operator's directory from the machines."""
 
-import dataclasses
 import re
 import tempfile
 from collections.abc import Sequence
@@ -18,7 +17,9 @@ from dkv._cluster.ssh import Shell, assignments
 from dkv.errors import Error, PreconditionError
 
 _LIST = """
-if [ -n "$etc" ] && [ -e "$etc/owner" ]; then echo "$etc $(cat "$etc/owner")"; fi
+for file in "$etc/owner" "$etc"-[0-9]*/owner; do
+    if [ -n "$etc" ] && [ -e "$file" ]; then echo "${file%/*} $(cat "$file")"; fi
+done
 cd; cd -- "$base" 2>/dev/null || exit 0
 for file in "$PWD"/*/*/dkv.yaml; do
     node=${file%/*}; cluster=${node%/*}
@@ -51,7 +52,7 @@ def find(
         try:
             for path, cluster, id in re.findall(r"(?m)^(/.*) (\w+) ([\w.-]+)$", user.run(script)):
                 if cluster_id in (None, cluster):
-                    shell = root if path == service.DIRECTORY else user
+                    shell = root if _is_of_service(path) else user
                     place = Place(machine, "", "", 0, 0, path)
                     files = node_files.read(Remote(id, Path(), place, shell, Setup(), "stay"))
                     found.append(Found(machine, path, cluster, id, files))
@@ -70,6 +71,10 @@ def find(
         listed = ", ".join(f"{one.id} of {one.cluster_id} on {one.machine}" for one in nodes)
         raise PreconditionError(f"these nodes belong to different clusters: {listed}")
     return nodes
+
+
+def _is_of_service(directory: str) -> bool:
+    return bool(re.fullmatch(rf"{service.DIRECTORY}(-\d+)?", directory))
 
 
 def complete(known: Ledger, nodes: Sequence[Found], remote_directory: str) -> dict[str, str]:
@@ -119,7 +124,7 @@ def _described_by_cluster(nodes: Sequence[Found], remote_directory: str) -> dict
             bound = (edits.entries(texts[one.id], "listen") or {}).get("listen/grpc", "")
             ports = int(port), int(member.plain.rpartition(":")[2] or 0)
             place = Place(one.machine, host.strip("[]"), bound, *ports, one.directory)
-            places[one.id] = dataclasses.asdict(place)
+            places[one.id] = place.recorded()
     setup = {
         "name": status.cluster,
         "registry": status.registry or None,

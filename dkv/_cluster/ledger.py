@@ -31,7 +31,7 @@ Entries = dict[str, list[Any]]
 
 _GAP = 100  # leaves room for corrections
 _SINGLE = ("cluster_id", "replication", "teams", "was_changed", "epoch")
-_OF_MACHINES = ("phase", "first", "first_port", "wheel")
+_OF_MACHINES = ("phase", "first", "first_port", "wheel", "nodes_per_machine")
 _SETS = ("joining", "leaving", "unhealed", "abandoned")
 _FIXED = [one.name for one in dataclasses.fields(Setup) if one.name not in CHANGEABLE]
 

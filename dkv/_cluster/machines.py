@@ -15,19 +15,20 @@ import contextlib
 import dataclasses
 import itertools
 import json
+import math
 import re
 import shlex
 import shutil
 import subprocess
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path, PurePosixPath
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from dkv import settings, tls
 from dkv._admin import backup_watch
-from dkv._cluster import authority, discovery, edits, ledger, programs, service, wheels
+from dkv._cluster import authority, colocation, discovery, edits, ledger, programs, service, wheels
 from dkv._cluster import machine as _machine
 from dkv._cluster.deployment import FIRST_PORT, Deployment
 from dkv._cluster.machine import Survey
@@ -42,6 +43,7 @@ from dkv._cluster.site import (
     check_id,
     wanted_ring,
 )
+from dkv._cluster.ssh import Shell
 from dkv._placement import members_of, recipe
 from dkv._warn import warn
 from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnavailableError
@@ -52,6 +54,7 @@ if TYPE_CHECKING:
     from dkv.client import Client
 
 GLANCE_S = 2.0  # ssh needs almost a minute to give up on a silent machine
+RESTART_DUE = "restart_due"  # in the ledger, until all nodes run with their divided memory limits
 
 _Result = TypeVar("_Result")
 
@@ -92,7 +95,10 @@ class Machines(Deployment):
         self.ring = wanted_ring(nodes, wish.replication, wish.teams)
         if len(self.ring.nodes) < len(wish.machines or ()):
             raise InvalidArgumentError(f"{count} machines need at least {count} nodes")
+        if setup.systemd and wish.replication is None and not isinstance(nodes, Ring):
+            self.ring = wanted_ring(nodes, min(self.ring.replication, count), wish.teams)
         self._wish = wish
+        self._allowed = 1  # nodes on a machine, during `allowing`
         self._is_recorded = False
 
     # ---- opening ----
@@ -133,6 +139,7 @@ class Machines(Deployment):
         """Places the nodes of a new cluster, in turn."""
         assert self._wish.machines
         self._check_setup()
+        self._share_machines(len(self._wish.machines))
         given = self._wish.wheel
         self.wheel = wheels.keep(Path(given), self.directory) if given else None
         self.program()
@@ -152,6 +159,7 @@ class Machines(Deployment):
             for member, machine in zip(members, itertools.cycle(self._wish.machines))
         ]
         self.ring = Ring(placed, self.ring.replication, teams=teams)
+        self.check_placement(self.ring)
         if isinstance(nodes, Ring) and nodes.diff(self.ring):
             warn(
                 "some keys have other nodes than in the given ring, because nodes that share a "
@@ -179,6 +187,18 @@ class Machines(Deployment):
             )
         if "\0" in setup.remote_directory:
             raise InvalidArgumentError("remote_directory contains a null character")
+
+    def _share_machines(self, machines: int) -> None:
+        """Prepares a new cluster for several services on each machine. Given limits stay."""
+        count = math.ceil(len(self.ring.nodes) / machines) if self.setup.systemd else 1
+        if count > colocation.NODES_MAX:
+            raise InvalidArgumentError(f"a machine can run {colocation.NODES_MAX} services at most")
+        if count > 1 and machines < self.ring.replication:
+            raise InvalidArgumentError(
+                f"{self.ring.replication} copies need as many machines, but there are {machines}"
+            )
+        self.nodes_per_machine = count
+        self.setup.limits = colocation.divided_limits({}, 1, count) | self.setup.limits
 
     def _begin_again(self) -> None:
         """Removes the files of a call that has started no node, from the machines that answer."""
@@ -436,10 +456,7 @@ class Machines(Deployment):
                     "other: name an address that all machines reach, as in 'localhost=10.0.0.1'"
                 )
         near = [one for one in self.processes.values() if one.host == host]
-        if near and self.setup.systemd:
-            raise InvalidArgumentError(
-                f"systemd runs one node on each machine, and {machine} has {near[0].id}"
-            )
+        slot = self._free_slot(machine, near) if self.setup.systemd else 1
         used = survey.used_ports.union(*((one.port, one.plain_port) for one in near))
         port = _port_of(member.address) or (port and port + len(near))
         ports = self._ports(machine, used, port, _port_of(member.plain))
@@ -447,9 +464,9 @@ class Machines(Deployment):
         directory = str(
             PurePosixPath(survey.home, _machine.base(self.setup.remote_directory), name)
         )
-        directory = service.DIRECTORY if self.setup.systemd else directory
+        directory = service.in_slot(service.DIRECTORY, slot) if self.setup.systemd else directory
         process = self._add_process(
-            member.id, Place(machine, host, survey.bound_for(host), *ports, directory)
+            member.id, Place(machine, host, survey.bound_for(host), *ports, directory, slot)
         )
         if isinstance(process, Service):
             try:
@@ -458,6 +475,17 @@ class Machines(Deployment):
                 del self.processes[member.id]
                 raise
         return process.described(member)
+
+    def _free_slot(self, machine: str, near: Sequence[Remote]) -> int:
+        """`near` has the nodes that are on the machine."""
+        if len(near) >= (most := max(self.nodes_per_machine, self._allowed)):
+            raise InvalidArgumentError(
+                f"systemd runs {'one node' if most == 1 else f'{most} nodes'} on each machine, and "
+                f"{machine} has {', '.join(one.id for one in near)}: `dkv deploy "
+                "--nodes-per-machine` and `Cluster.resize` can raise that number"
+            )
+        taken = {one.place.slot for one in near}
+        return next(slot for slot in range(1, most + 1) if slot not in taken)
 
     def _ports(self, machine: str, used: set[int], port: int, plain: int) -> tuple[int, int]:
         """The two ports of a node: those that are given, or the first free ones."""
@@ -470,6 +498,61 @@ class Machines(Deployment):
             f"machine {machine}: port {min(taken)} is in use; choose another port, or give none to "
             "use free ports"
         )
+
+    # ---- several nodes on a machine ----
+
+    def members_by_machine(self) -> dict[str, list[str]]:
+        """The ids of each machine's members."""
+        groups: dict[Shell, list[Remote]] = {}
+        for one in self.members:
+            groups.setdefault(one.shell, []).append(one)
+        return {group[0].place.machine: [one.id for one in group] for group in groups.values()}
+
+    def most_members(self) -> int:
+        """The greatest number of members on one machine."""
+        return max(map(len, self.members_by_machine().values()), default=1)
+
+    @contextlib.contextmanager
+    def allowing(self, count: int) -> Iterator[None]:
+        """During a block, a machine can get this many services."""
+        if count > colocation.NODES_MAX:
+            raise InvalidArgumentError(f"a machine can run {colocation.NODES_MAX} services at most")
+        self._allowed = count
+        try:
+            yield
+        finally:
+            self._allowed = 1
+
+    def check_placement(self, ring: Ring, before: Ring | None = None) -> None:
+        """A machine must not get two copies of a key, except in experiments without systemd."""
+        if not self.setup.systemd and max(self.nodes_per_machine, self._allowed) == 1:
+            return
+        for host in dict.fromkeys(one.host for one in self.processes.values()):
+            there = [id for id, one in self.processes.items() if one.host == host]
+            sharing = colocation.sharing_keys(ring, there)
+            if sharing and not (before and colocation.sharing_keys(before, there)):
+                raise InvalidArgumentError(
+                    f"{', '.join(sharing)} would hold copies of the same keys on the machine "
+                    f"{self.processes[sharing[0]].shell.destination}: {ring.replication} copies "
+                    "need as many machines, and a machine's nodes need the same host and zone",
+                    nodes=sharing,
+                )
+
+    def divide_memory(self, count: int) -> None:
+        """Records the memory limits for `count` nodes on a machine, if that is more than before."""
+        if count > self.nodes_per_machine:
+            limits = colocation.divided_limits(self.setup.limits, self.nodes_per_machine, count)
+            changes = {"nodes_per_machine": count, RESTART_DUE: True}
+            self.change(ledger.grouped({"limits": limits}) | changes)
+
+    def restart_together(self, nodes: Sequence[str]) -> None:
+        """Gives running services of one machine their current files, and restarts them."""
+        processes = [self.processes[id] for id in nodes]
+        try:
+            each(self.send_files, processes)
+        finally:
+            self.describe()
+        service.restart_together(cast("list[Service]", processes))
 
     # ---- new nodes ----
 
@@ -487,13 +570,17 @@ class Machines(Deployment):
         if not self.setup.systemd:
             raise PreconditionError("without systemd, each new node gets a directory of its own")
         there, members = self.nodes_on(machine), {*self.ring.nodes, *self.joining}
-        for id in members.intersection(there):
-            if self.processes[id].is_in_use():
-                raise PreconditionError(f"{self.processes[id]} is running, so its data is not old")
-        place = Place(machine, "", "", 0, 0, service.DIRECTORY)
-        shell, owner = self._shell(machine), str(self.cluster_id)
-        visitor = Service("", self.directory, place, shell, self.setup, owner)
-        moved = visitor.move_old_data(members.difference(there), members.intersection(there))
+        holders = {self.processes[id].place.slot: id for id in there if id in members}
+        running = [one for one in map(self.find, holders.values()) if one.is_in_use()]
+        shell, owner, moved = self._shell(machine), str(self.cluster_id), None
+        slots = service.used_slots(shell) - {one.place.slot for one in running}
+        if not slots:
+            raise PreconditionError(f"{running[0]} is running, so its data is not old")
+        for slot in sorted(slots):
+            place = Place(machine, "", "", 0, 0, service.in_slot(service.DIRECTORY, slot), slot)
+            visitor = Service("", self.directory, place, shell, self.setup, owner)
+            stays = holders.get(slot, "")
+            moved = visitor.move_old_data(members - {stays}, stays, moved)
         for id in set(there) - members:
             del self.processes[id]
         self.describe()

@@ -9,7 +9,7 @@ import itertools
 import math
 import threading
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -84,18 +84,86 @@ class Membership:
         """Adds one node, or goes on with the same call if that has not returned."""
         call = Call(node.id if isinstance(node, Member) else node, replaced, machine)
         id = self._left_by(call)
-        if id is None or not self._resume(id, replaced):
+        if id is None or not self._resume({id: replaced}):
             if replaced is not None:
                 self._site.find(replaced)
             new = node or id or self._free_id()
             if not node and replaced is None:
                 zone = zone or self._usual_zone()
             member = new if isinstance(new, Member) else Member(new)
-            (id,) = self.grow([replace(member, zone=zone or member.zone)], call, regroup)
+            (id,) = self.grow([replace(member, zone=zone or member.zone)], [call], regroup)
         self._site.unfinished.pop(id, None)
         self._site.describe()
         self.check_zone(id, zone or (node.zone if isinstance(node, Member) else ""))
         return id
+
+    def fill(self, counts: Mapping[str, int], zone: str = "", regroup: bool = False) -> list[str]:
+        """Adds nodes, in one change, until each of these machines has this many. Returns them."""
+        joined = self._resume_on(counts)
+        lacking = {one: count - len(self._members_on(one)) for one, count in counts.items()}
+        turns = range(max(lacking.values()))
+        calls = [Call(None, None, one) for turn in turns for one in counts if turn < lacking[one]]
+        return self._join_all(joined, calls, zone, regroup)
+
+    def replace_all(self, nodes: Sequence[str], machine: str, zone: str) -> list[str]:
+        """Replaces nodes, in one change, by new ones on `machine`. Returns these."""
+        joined = self._resume_on([machine])
+        calls = [Call(None, id, machine) for id in nodes if id in self._processes]
+        if calls and (there := self._members_on(machine)):
+            raise PreconditionError(f"machine {machine} already has the node {there[0].id}")
+        return self._join_all(joined, calls, zone, regroup=False)
+
+    def _resume_on(self, machines: Iterable[str]) -> list[str]:
+        """Goes on with an interrupted change that adds nodes there. Returns the new members."""
+        site, left = self._site, {}
+        for id in (id for machine in machines for id in self._nodes_on(machine)):
+            if id in site.unfinished or id in site.joining:
+                left[id] = site.unfinished[id].replaced if id in site.unfinished else None
+        return self._resume(left) if left else []
+
+    def _join_all(
+        self, joined: Sequence[str], calls: Sequence[Call], zone: str, regroup: bool
+    ) -> list[str]:
+        """Adds a node for each call, and ends these calls and those of the `joined` nodes."""
+        interrupted = self._site.joining.copy()
+        try:
+            new = self.grow(self._members_for(calls, zone), calls, regroup) if calls else ()
+        except Error as error:
+            if error.outcome != "unknown":  # a later node may have found no place
+                for id in self._site.joining - interrupted:
+                    self._discard(id)
+                self._site.describe()
+            raise
+        for id in (*joined, *new):
+            self._site.unfinished.pop(id, None)
+        self._site.describe()
+        for id in joined:
+            self.check_zone(id, zone)
+        return [*joined, *new]
+
+    def _members_for(self, calls: Sequence[Call], zone: str) -> list[Member]:
+        """New nodes are like the others on their machine. Those of an interrupted call go first."""
+        members: list[Member] = []
+        free = self._free_ids()
+        for machine in (str(call.machine) for call in calls):
+            there = self._nodes_on(machine)
+            self._check_none_has_left(machine, there)
+            waiting = self._site.joining.difference(one.id for one in members)
+            id = next((id for id in there if id in waiting), None) or next(free)
+            if others := self._members_on(machine):
+                like = others[0]
+                self.check_zone(like.id, zone)
+                members.append(Member(id, host=like.host, zone=like.zone, weight=like.weight))
+            else:
+                members.append(Member(id, zone=zone))
+        return members
+
+    def _nodes_on(self, machine: str) -> list[str]:
+        return self._site.nodes_on(machine) if isinstance(self._site, Machines) else []
+
+    def _members_on(self, machine: str) -> list[Member]:
+        there = self._nodes_on(machine)
+        return [one for one in self._site.ring.members if one.id in there]
 
     def check_zone(self, node: str, zone: str) -> None:
         """Raises an error if `node` has joined earlier, and not in the zone that a call names."""
@@ -108,27 +176,33 @@ class Membership:
             )
 
     def grow(
-        self, nodes: Sequence[str | Member | None], call: Call | None = None, regroup: bool = False
+        self,
+        nodes: Sequence[str | Member | None],
+        calls: Sequence[Call] = (),
+        regroup: bool = False,
     ) -> Sequence[str]:
-        """Starts new nodes and makes them members; returns their ids."""
-        _, replaced, machine = call or (None, None, None)
+        """Starts new nodes and makes them members; returns their ids.
+
+        `calls` is empty, or has one for each node. Either all of them replace a node, or none.
+        """
         self.end_joining()
         interrupted = self._site.joining.copy()  # their change may have begun
-        members = self._new_members(nodes, replaced, machine)
+        members = self._new_members(nodes, calls or [Call(None, None, None)] * len(nodes))
         ids = [member.id for member in members]
-        calls = self._site.unfinished.items()  # a new node may have the id of a replaced one
-        self._site.unfinished = {id: one for id, one in calls if one.replaced not in ids}
-        if call:
-            self._site.unfinished[ids[0]] = call
+        earlier = self._site.unfinished.items()  # a new node may have the id of a replaced one
+        self._site.unfinished = {id: one for id, one in earlier if one.replaced not in ids}
+        self._site.unfinished.update(zip(ids, calls, strict=False))
+        pairs = zip(calls, members, strict=False)
+        successors = {call.replaced: new for call, new in pairs if call.replaced is not None}
         with_data = {id for id in ids if self._processes[id].has_data()}
         try:
             self._start([self._processes[id] for id in ids if self._is_down(id)])
             for id in ids:
                 self._note("add", id)
-            if replaced is None:
-                self.change(add=members, regroup=regroup)
+            if successors:
+                self.change(replace=successors)
             else:
-                self.change(replace={replaced: members[0]})
+                self.change(add=members, regroup=regroup)
         except Error as error:
             if error.outcome != "unknown":  # otherwise the change may begin later, or goes on
                 for id in self._site.joining.intersection(ids) - interrupted:  # never a member
@@ -137,17 +211,17 @@ class Membership:
             raise
         return ids
 
-    def remove(self, node: str) -> None:
-        """Removes one node, or goes on with the same call if that has not returned."""
-        if node in self._site.leaving:
+    def remove(self, nodes: Sequence[str]) -> None:
+        """Removes nodes in one change, or goes on with the same call if that has not returned."""
+        if leaving := self._site.leaving.intersection(nodes):
             with self._connect() as client:
                 wait_for_change(client, progress=False, timeout=None)
             self.learn_ring()
-            if node not in self._site.ring.nodes:
-                self._discard(node)
+            for id in sorted(leaving.difference(self._site.ring.nodes)):
+                self._discard(id)
                 self._site.describe()
-                return
-        self.change(remove=node)
+        if remaining := [id for id in nodes if id in self._processes]:
+            self.change(remove=remaining)
 
     def end_joining(self) -> None:
         """Finds out which nodes have become members since their change was interrupted."""
@@ -158,6 +232,7 @@ class Membership:
         """Carries out `edits`, which `Client.plan` takes, and ends the nodes that have left."""
         with self._connect() as client:
             plan = client.plan(**edits)
+            self._site.check_placement(plan.ring, plan.before)
             new = set(plan.ring.nodes).difference(plan.before.nodes)
             if not plan.lost and not client._map().step:
                 await_members(client, plan.epoch, plan.ring, self._excused(plan))
@@ -193,36 +268,49 @@ class Membership:
 
     def _unfinished_on(self, machine: str, replaced: str | None) -> str | None:
         """The node that an interrupted call has left on `machine`: a repeat adds no other."""
-        there = self._site.nodes_on(machine) if isinstance(self._site, Machines) else []
+        there = self._nodes_on(machine)
         for id in there:
             if id in self._site.joining:
                 return id
-        if there and self._site.setup.systemd and there[0] not in self._site.ring.nodes:
-            raise PreconditionError(
-                f"machine {machine} may still have the data of {there[0]}, which has left the "
-                "cluster; to move it aside, run `dkv machine add` with --move-old-data"
-            )
+        self._check_none_has_left(machine, there)
         if there and replaced not in there:
             raise PreconditionError(
                 f"machine {machine} already has the node {there[0]}: to add another, give it an id"
             )
         return None
 
-    def _resume(self, node: str, replaced: str | None) -> bool:
-        """Goes on with the change that adds `node`. Returns False if it has not begun."""
+    def _check_none_has_left(self, machine: str, there: Iterable[str]) -> None:
+        known = {*self._site.ring.nodes, *self._site.joining}
+        if self._site.setup.systemd and (left := [id for id in there if id not in known]):
+            raise PreconditionError(
+                f"machine {machine} may still have the data of {', '.join(left)}, which has left "
+                "the cluster; to move it aside, run `dkv machine add` with --move-old-data"
+            )
+
+    def _resume(self, nodes: Mapping[str, str | None]) -> list[str]:
+        """Goes on with the change that adds `nodes`, which map to those that they replace.
+
+        Returns the nodes that have joined; none if the change has not begun.
+        """
         with self._connect() as client:
-            has_begun = node in client._latest(client._ms(STATUS_TIMEOUT_S))[0].nodes
-            # After a cancelled change, the node ends with status 0 and cannot use its data again.
-            if self._is_down(node) and (has_begun or self._site.find(node).exit_status != 0):
-                self._site.write_configurations()
-                self._start([self._processes[node]])
-                self._note("start", node)
-            if not has_begun:
-                return False
-            wait_for_change(client, progress=self._watcher([node]), timeout=None)
+            known = client._latest(client._ms(STATUS_TIMEOUT_S))[0].nodes
+            for node in filter(self._is_down, nodes):
+                # After a cancelled change, it ends with status 0 and cannot use its data again.
+                if node in known or self._site.find(node).exit_status != 0:
+                    self._site.write_configurations()
+                    self._start([self._processes[node]])
+                    self._note("start", node)
+            if not (begun := [node for node in nodes if node in known]):
+                return []
+            wait_for_change(client, progress=self._watcher(begun), timeout=None)
         self.learn_ring()
-        if node not in self._site.ring.nodes:
-            return False
+        if joined := [node for node in begun if node in self._site.ring.nodes]:
+            for node in joined:
+                self._end_replaced(node, nodes[node])
+            self._site.write_configurations()
+        return joined
+
+    def _end_replaced(self, node: str, replaced: str | None) -> None:
         if replaced in self._site.ring.nodes:
             self._site.unfinished.pop(node, None)
             raise PreconditionError(
@@ -231,18 +319,16 @@ class Membership:
             )
         if replaced in self._processes:
             self._discard(replaced)
-        self._site.write_configurations()
-        return True
 
     def _new_members(
-        self, nodes: Sequence[str | Member | None], replaced: str | None, machine: str | None
+        self, nodes: Sequence[str | Member | None], calls: Sequence[Call]
     ) -> list[Member]:
         """Describes new nodes, and prepares their processes. None: with the next free id.
 
         A node whose change was interrupted keeps its process.
         """
         members: list[Member] = []
-        for node in nodes:
+        for node, (_, replaced, machine) in zip(nodes, calls, strict=True):
             new = node or Member(self._free_id(), zone=self._usual_zone(members))
             named = new if isinstance(new, Member) else Member(new)
             warn_of_missing_zones(self._site.ring, [named], replaced)
@@ -264,7 +350,10 @@ class Membership:
         return _lightest_zone([*self._site.ring.members, *joining]) if is_local else ""
 
     def _free_id(self) -> str:
-        return next(filter(self._site.is_free, (f"n{i}" for i in itertools.count(1))))
+        return next(self._free_ids())
+
+    def _free_ids(self) -> Iterator[str]:
+        return filter(self._site.is_free, (f"n{i}" for i in itertools.count(1)))
 
     def _excused(self, plan: Plan) -> list[str]:
         """The silent nodes without which a change begins.

@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
 
 from dkv import tls
 from dkv._admin import restart as _restart
-from dkv._cluster import authority, ledger
+from dkv._cluster import authority, colocation, ledger
 from dkv._cluster import setup as _setup
 from dkv._cluster.backup_service import BackupService
-from dkv._cluster.machines import Machines
+from dkv._cluster.machines import RESTART_DUE, Machines
+from dkv._cluster.membership import Membership
 from dkv._cluster.remote import Remote
 from dkv._cluster.site import Site
 from dkv._warn import warn
@@ -45,6 +46,7 @@ class Operations:
     """The part of `Cluster` that maintains a deployment."""
 
     _site: Site[Any]
+    _membership: Membership
 
     if TYPE_CHECKING:
 
@@ -54,7 +56,7 @@ class Operations:
         def _start(self, processes: Sequence[Remote]) -> None: ...
         def _restart_each(self, nodes: Sequence[str], timeout: float) -> None: ...
         def alive(self, node: str) -> bool: ...
-        def restart(self, node: str) -> None: ...
+        def _restart_group(self, nodes: Sequence[str], timeout: float) -> None: ...
         def client(self) -> "Client": ...
         def wait_ready(self) -> None: ...
 
@@ -136,7 +138,7 @@ class Operations:
         timing: Mapping[str, int | None] | None = None,
         listen: Mapping[str, str | list[str] | None] | None = None,
     ) -> None:
-        """Changes settings on all `machines`, and restarts the nodes one at a time.
+        """Changes settings on all `machines`, and restarts them as `rolling_restart` does.
 
         The arguments are those of `Cluster`. Keys that you leave out stay, and None resets a key.
         If a setting is invalid or a machine is down, nothing changes.
@@ -222,9 +224,40 @@ class Operations:
 
         Moves the data of a replaced or stopped node to a new directory there, and returns its path;
         None if there was nothing to move. Then call `add`, `replace` or `start`. Raises
-        `PreconditionError` for a running member, and for another cluster's node.
+        `PreconditionError` if the machine has only running members, or another cluster's node.
         """
         return self._machines().move_old_data(machine)
+
+    def _fill_machines(self, counts: Mapping[str, int], *, regroup: bool = False) -> None:
+        """Adds nodes until each of these machines has this many, and divides their memory.
+
+        The limits shrink only after the keys have moved, because the old nodes still hold them.
+        """
+        site = self._machines()
+        with site.allowing(max(counts.values())):
+            self._membership.fill(counts, regroup=regroup)
+        site.divide_memory(site.most_members())
+        self._restart_if_due()
+        self._update_backup(only_if_moved=True)
+
+    def _restart_if_due(self) -> None:
+        """Makes divided memory limits count. That includes the defaults, which nodes divide."""
+        site = self._machines()
+        if site.sync.ledger.get(RESTART_DUE):
+            self._restart_or_start(self.nodes)
+            site.record({RESTART_DUE: None})
+
+    def _next_to_restart(self, client: "Client", nodes: Sequence[str]) -> list[str]:
+        """The first node, and those services of its machine that can restart with it."""
+        site = self._site
+        if not isinstance(site, Machines) or not site.setup.systemd:
+            return [nodes[0]]
+        there = [id for id in nodes if site.processes[id].shell is site.processes[nodes[0]].shell]
+        if len(there) == 1:
+            return there
+        known, _ = client._latest(client._ms(_restart.STATUS_TIMEOUT_S))
+        # During a membership change, a key also has replicas that the ring does not show.
+        return there[:1] if known.step else colocation.restarting_together(known.ring, there)
 
     def _start_ended(self, nodes: Iterable[str]) -> list[str]:
         """Installs and starts those of the nodes that are not running, and returns them."""
@@ -249,13 +282,17 @@ class Operations:
             hung = [
                 id for id, answer in client.status().items() if answer is None and id in running
             ]
-            if len(hung) > 1 or not set(hung) <= set(nodes):
-                fix = "check those machines" if hung[1:] else f"run `dkv restart {hung[0]}`"
+            if not hung:
+                return []
+            is_group = self._next_to_restart(client, hung) == hung
+            if not is_group or not set(hung) <= set(nodes):
+                name = self._machines().find(hung[0]).shell.destination if hung[1:] else hung[0]
+                fix = f"run `dkv restart {name}`" if is_group else "check those machines"
                 raise UnavailableError(f"no answer from {', '.join(hung)}: first {fix}", nodes=hung)
             for id in hung:
                 warn(f"{id} does not answer; restarting it as soon as the others are ready")
-                _restart.wait(client, RESTART_S, without=id)
-                self.restart(id)
+            _restart.wait(client, RESTART_S, without=hung)
+            self._restart_group(hung, RESTART_S)
         return hung
 
     def _backup_service(self) -> BackupService:

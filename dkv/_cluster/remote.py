@@ -19,9 +19,9 @@ import signal
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from dkv._cluster import machine as _machine
 from dkv._cluster.runner import STOP_TIMEOUT_S, Runner, State, check_is_node
@@ -142,8 +142,8 @@ _LAST_RELOAD = f"show_log | grep -E '{_LOADED}|the former users stay' | tail -n 
 _SET_ASIDE = """
 is_mine && [ -n "$(ls "$data" 2>/dev/null | grep -v -e '^lock$' -e '^lost+found$')" ] || exit 0
 old=${data%/*}/old-$(date -u +%Y%m%dT%H%M%SZ)
-mkdir -p "$old/data"
-mv "$data"/* "$old/data"
+mkdir -p "$old/${data##*/}"
+mv "$data"/* "$old/${data##*/}"
 """
 
 _KILL = 'look; [ -z "$pid" ] || kill -s KILL "$pid"\n'
@@ -167,6 +167,13 @@ class Place:
     port: int
     plain_port: int
     directory: str
+    slot: int = 1
+    """Which of the machine's services the node is; see service.py."""
+
+    def recorded(self) -> dict[str, Any]:
+        """Only further services have a `slot`. Releases before 0.7.0 would confuse these with the
+        first one, but fail at the unknown field before they change anything."""
+        return {name: one for name, one in asdict(self).items() if (name, one) != ("slot", 1)}
 
 
 class _Look(NamedTuple):

@@ -116,6 +116,9 @@ class Site(ABC, Generic[_Runner]):
     def check_restart(self, nodes: Iterable[str]) -> None:
         """Raises `PreconditionError` if `start` would refuse one of these nodes."""
 
+    def check_placement(self, ring: Ring, before: Ring | None = None) -> None:
+        """Raises `InvalidArgumentError` if the nodes must not get this ring."""
+
     def opened(self) -> None:
         """Called when all nodes are ready for the first time."""
 

@@ -119,7 +119,7 @@ class Sync:
         bundles = [self._bundle(one) for one in self.installed.values()]
         self._elect("authority", [one for one in bundles if one])
         if not self.ledger.stamp("backup"):
-            machines = {one.id: found for one, found in self.installed.items()}
+            machines = {k.id: found for k, found in self.installed.items() if k.place.slot == 1}
             self.ledger.observe("backup", legacy.backup_on(machines, self.ledger.get("backup")))
 
     def _elect(self, name: str, votes: list[Any]) -> None:

@@ -10,8 +10,8 @@ from typing import Any
 import click
 
 import dkv
-from dkv import tls
-from dkv._cluster import authority, backup_service, record, visits
+from dkv import _teams, tls, upgrade
+from dkv._cluster import authority, backup_service, colocation, record, visits
 from dkv._cluster.site import description_in, members_in
 from dkv._commands import directory_option, given_directory
 from dkv._placement import lack_of_zones
@@ -39,6 +39,21 @@ def attached(*, changes: bool = True) -> Iterator[Cluster]:
         yield cluster
 
 
+def regroups_for_free(cluster: Cluster) -> bool:
+    """Whether a cluster that is about to grow should get teams in the same change."""
+    if cluster.ring.teams or len(cluster.ring.nodes) > cluster.ring.replication:
+        return False
+    with cluster.client() as client:
+        if upgrade.feature_level(client) >= _teams.FEATURE_LEVEL:
+            return True
+    click.echo(
+        "dkv: the cluster grows without teams, because they need dkv 0.6.0 and `dkv upgrade "
+        "finish`. `dkv plan regroup` can form them later, but will then move data",
+        err=True,
+    )
+    return False
+
+
 @click.command("deploy")
 @click.argument("directory", type=click.Path(file_okay=False))
 @click.argument("machines", nargs=-1, metavar="[MACHINE]...")
@@ -58,6 +73,14 @@ def attached(*, changes: bool = True) -> Iterator[Cluster]:
     "--replication",
     type=click.IntRange(1, 5),
     help="Copies of each value. [default: 3, or the number of machines if that is less]",
+)
+@click.option(
+    "--nodes-per-machine",
+    type=click.IntRange(1, colocation.NODES_MAX),
+    metavar="K",
+    help="Run K nodes on each machine, to use K cores. Redis clients gain only if they spread over "
+    "the nodes' ports, and a single queue gets slower. Can be raised later. [default: as before, "
+    "or 1]",
 )
 @click.option(
     "--backup",
@@ -82,7 +105,7 @@ def deploy_command(
     \b
     dkv deploy prod db1 db2 db3
 
-    Each machine gets one node as a systemd service, with TLS. To Redis clients, the cluster looks
+    Each machine gets a node as a systemd service, with TLS. To Redis clients, the cluster looks
     like one server. `db1=10.0.0.1` also names the address for nodes and clients. DIRECTORY keeps
     the CA's key and a cache of the machines' state, and other commands take it as --directory.
 
@@ -90,6 +113,7 @@ def deploy_command(
     down, or to upgrade. It never runs `dkv upgrade finish`.
     """
     downgrade, start_empty = options.pop("downgrade"), options.pop("start_empty")
+    count = options.pop("nodes_per_machine", None)
     with warnings_as_messages():
         backup = _wanted_backup(options, no_backup)
     if start_empty and (backup or no_backup):
@@ -103,10 +127,11 @@ def deploy_command(
     phase = _phase(directory)
     with (
         warnings_as_messages(),
-        _opened(directory, machines, zones, options) as cluster,
+        _opened(directory, machines, zones, count or 1, options) as cluster,
         cluster._site.changing(),
     ):
         site = cluster._machines()
+        _check_is_not_lowered(cluster, count)
         if start_empty and phase == "ready":
             site.found_again(options["wheel"] and Path(options["wheel"]))
             cluster._begin(site.members)
@@ -115,6 +140,7 @@ def deploy_command(
         upgraded, downgraded = cluster._upgrade_outdated(*program, downgrade=downgrade)
         cluster._send_files()
         site.check_running()
+        _set_nodes_per_machine(cluster, count)
         if nodes := site.sync.differing("users"):
             tell(f"the users differ at {nodes}: `dkv user` changes a user on all nodes")
         print_nodes(cluster)
@@ -140,6 +166,29 @@ def deploy_command(
 
 def _phase(directory: str) -> str:
     return str((description_in(directory) or {}).get("machines", {}).get("phase", "copying"))
+
+
+def _check_is_not_lowered(cluster: Cluster, count: int | None) -> None:
+    if count and count < (most := cluster._machines().most_members()):
+        raise PreconditionError(
+            f"the machines have up to {most} nodes, and --nodes-per-machine can only raise that. "
+            "To shrink the cluster, remove the nodes of a team with `dkv machine remove NODE`"
+        )
+
+
+def _set_nodes_per_machine(cluster: Cluster, count: int | None) -> None:
+    """Without a `count`, it only finishes what an interrupted command has begun."""
+    site = cluster._machines()
+    machines = site.members_by_machine()
+    if count is None and site.setup.systemd and site.most_members() > site.nodes_per_machine:
+        count = site.most_members()
+    if count is None or count == 1:
+        cluster._restart_if_due()
+        return
+    if grows := any(len(ids) < count for ids in machines.values()):
+        click.echo("Adding nodes, and moving keys to them. If you interrupt this, run it again.")
+    regroup = grows and regroups_for_free(cluster)
+    cluster._fill_machines(dict.fromkeys(machines, count), regroup=regroup)
 
 
 def _explain_restore(cluster: Cluster, directory: str) -> None:
@@ -197,15 +246,19 @@ def _set_backup(cluster: Cluster, wanted: backup_service.Backup | None, no_backu
 
 
 def _opened(
-    directory: str, machines: tuple[str, ...], zones: str | None, options: dict[str, Any]
+    directory: str,
+    machines: tuple[str, ...],
+    zones: str | None,
+    count: int,
+    options: dict[str, Any],
 ) -> Cluster:
-    """Founds the cluster, finishes its first start, or attaches to it."""
+    """Founds the cluster with `count` nodes per machine, finishes its first start, or attaches."""
     phase = _phase(directory)
     named = [zone.strip() for zone in zones.split(",")] if zones else [""] * len(machines)
     if len(named) != len(machines):
         raise click.UsageError("--zones needs one zone for each MACHINE.")
     if machines and phase == "copying":
-        nodes = [dkv.Member(f"n{i}", zone=zone) for i, zone in enumerate(named, 1)]
+        nodes = [dkv.Member(f"n{i}", zone=zone) for i, zone in enumerate(named * count, 1)]
         for sentence in lack_of_zones(nodes):
             tell(sentence)
         name = re.sub("[^A-Za-z0-9._-]", "-", Path(directory).resolve().name)[:64]

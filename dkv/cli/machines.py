@@ -2,10 +2,9 @@
 
 import click
 
-from dkv import _teams, upgrade
 from dkv._commands import directory_option
 from dkv._views import teams
-from dkv.cli.deploy import attached
+from dkv.cli.deploy import attached, regroups_for_free
 from dkv.cli.help import Listing
 from dkv.cli.up import print_nodes
 from dkv.cli.zones import zone_of, zone_option
@@ -21,14 +20,13 @@ move_option = click.option(
 )
 
 
-def node_of(cluster: Cluster, name: str) -> str:
-    """The node with this id, or the only one on the machine with this name."""
+def nodes_of(cluster: Cluster, name: str) -> list[str]:
+    """The node with this id, or those on the machine with this name."""
     found = [name] if name in cluster.addresses else cluster._machines().nodes_on(name)
-    if len(found) != 1:
+    if not found:
         known = ", ".join(f"{id} on {cluster.machine(id)}" for id in cluster.nodes)
-        what = "has several nodes, so name one" if found else "is not in this cluster"
-        raise InvalidArgumentError(f"{name} {what}: there are {known}")
-    return found[0]
+        raise InvalidArgumentError(f"{name} is not in this cluster: there are {known}")
+    return found
 
 
 def _move_old_data(cluster: Cluster, machine: str) -> None:
@@ -57,6 +55,8 @@ def machine_command() -> None:
 def add(machine: str, zone: str, moves: bool) -> None:
     """Add a machine, or bring a repaired or reinstalled one back.
 
+    It gets several nodes if the cluster was deployed with --nodes-per-machine.
+
     A cluster without teams gets them now if all its nodes hold all keys, because then that moves no
     extra data. See `dkv plan regroup`.
     """
@@ -77,23 +77,9 @@ def add(machine: str, zone: str, moves: bool) -> None:
             cluster._update_backup()
             site.check_complete()
         else:
-            cluster.add(machine=machine, zone=zone, regroup=_regroups_for_free(cluster))
+            cluster.add(machine=machine, zone=zone, regroup=regroups_for_free(cluster))
         print_nodes(cluster)
         _explain_teams(before, cluster.ring)
-
-
-def _regroups_for_free(cluster: Cluster) -> bool:
-    if cluster.ring.teams or len(cluster.ring.nodes) > cluster.ring.replication:
-        return False
-    with cluster.client() as client:
-        if upgrade.feature_level(client) >= _teams.FEATURE_LEVEL:
-            return True
-    click.echo(
-        "dkv: the cluster grows without teams, because they need dkv 0.6.0 and `dkv upgrade "
-        "finish`. `dkv plan regroup` can form them later, but will then move data",
-        err=True,
-    )
-    return False
 
 
 def _explain_teams(before: Ring, after: Ring) -> None:
@@ -121,16 +107,16 @@ def replace(old: str, new: str, zone: str, moves: bool) -> None:
     default, NEW gets the zone of OLD. In another zone, it may get other keys.
     """
     with attached() as cluster:
-        node = node_of(cluster, old)
+        nodes = nodes_of(cluster, old)
         if set(cluster._machines().nodes_on(new)) & {*cluster.nodes} - {*cluster._site.unfinished}:
             raise InvalidArgumentError(
                 f"{new} is already in the cluster: `dkv machine add` brings its node back"
             )
-        zone = zone_of(new, zone, cluster.ring, node)
+        zone = zone_of(new, zone, cluster.ring, nodes[0])
         if moves:
             _move_old_data(cluster, new)
-        _announce(cluster, node)
-        cluster.replace(node, machine=new, zone=zone)
+        _announce(cluster, nodes)
+        cluster.replace(old, machine=new, zone=zone)
         print_nodes(cluster)
 
 
@@ -143,24 +129,32 @@ def remove(machine: str) -> None:
     MACHINE can also be a node. If it answers, its copy of the data is deleted at the end.
     """
     with attached() as cluster:
-        node = node_of(cluster, machine)
-        if node in cluster.nodes and len(cluster.nodes) <= cluster.ring.replication:
-            raise InvalidArgumentError(
-                f"the cluster needs {cluster.ring.replication} nodes for its copies: use `dkv "
-                "machine replace`, or first `dkv machine add` or `dkv plan replication`"
-            )
-        _announce(cluster, node)
+        nodes = nodes_of(cluster, machine)
+        _check_enough_stay(cluster, nodes)
+        _announce(cluster, nodes)
         before = cluster.ring
-        cluster.remove(node)
+        cluster.remove(machine)
         print_nodes(cluster)
         _explain_teams(before, cluster.ring)
 
 
-def _announce(cluster: Cluster, node: str) -> None:
-    if node in cluster.nodes:
+def _check_enough_stay(cluster: Cluster, leaving: list[str]) -> None:
+    staying = [id for id in cluster.nodes if id not in leaving]
+    by_machine = cluster._shares_machines()
+    count = len({*map(cluster.machine, staying)} if by_machine else staying)
+    if len(staying) < len(cluster.nodes) and count < cluster.ring.replication:
+        raise InvalidArgumentError(
+            f"the cluster needs {cluster.ring.replication} {'machines' if by_machine else 'nodes'} "
+            "for its copies: use `dkv machine replace`, or first `dkv machine add` or `dkv plan "
+            "replication`"
+        )
+
+
+def _announce(cluster: Cluster, nodes: list[str]) -> None:
+    if members := [id for id in nodes if id in cluster.nodes]:
         click.echo(
-            f"moving the keys of {node}; then its copy on {cluster.machine(node)} is deleted, if "
-            "that machine answers"
+            f"moving the keys of {', '.join(members)}; then {'their' if members[1:] else 'its'} "
+            f"copy on {cluster.machine(members[0])} is deleted, if that machine answers"
         )
 
 

@@ -5,7 +5,7 @@ import click
 from dkv._admin import restart
 from dkv._commands import connected, connection_options, given_directory
 from dkv.cli.deploy import attached
-from dkv.cli.machines import node_of
+from dkv.cli.machines import nodes_of
 from dkv.errors import InvalidArgumentError, UnavailableError
 
 
@@ -18,7 +18,7 @@ def restart_command(check: bool, node: str | None, connect: str | None, timeout:
 
     With the --directory of `dkv deploy`, this restarts NODE (an id or a machine) or all nodes, each
     when it is safe, beginning with those that are down or hang. Requests that need a node wait
-    meanwhile.
+    meanwhile. With systemd, the nodes of a machine restart together.
 
     It is safe if all other nodes answer, reach each other and have caught up. --check only tests
     that, and has the exit status 3 if not. Then restart the node yourself, for example with
@@ -26,7 +26,7 @@ def restart_command(check: bool, node: str | None, connect: str | None, timeout:
     """
     if not check and given_directory():
         with attached() as cluster:
-            nodes = cluster.nodes if node is None else [node_of(cluster, node)]
+            nodes = cluster.nodes if node is None else nodes_of(cluster, node)
             cluster._restart_or_start(nodes)
             if node is None:
                 cluster._machines().check_running()

@@ -43,6 +43,8 @@ def test_the_commands_of_the_guide(network):
             continue  # test_production.py
         if "--zone" in line:
             continue  # the next test
+        if "--nodes-per-machine" in line:
+            continue  # test_nodes_per_machine.py
         if "replace db2" in line:
             db2.power_off()
         if "add db2" in line:
