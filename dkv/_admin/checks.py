@@ -203,6 +203,22 @@ def index(facts: Examination, fixes: Fixes) -> Findings:
     yield from _room(facts, "index", "index_full", f"{fix} Or add nodes, or delete keys.")
 
 
+def cpu(facts: Examination, fixes: Fixes) -> Findings:
+    """Nodes that are near the limit of one core. The load may be brief, so this is only advice."""
+    if facts.saturated:
+        shown = listed([f"{node} ({share * 100:.0f} %)" for node, share in facts.saturated.items()])
+        message = f"a node can use about one core, and that is nearly used up at {shown}."
+        fix = f"If the load lasts, and {fixes.run('top')} shows no hot key or queue, add nodes. "
+        fix += "If the machines have idle cores, they can run several nodes each: "
+        if fixes.machines:
+            more = 2 * max(map(len, _grouped(fixes.machines.items()).values()))
+            fix += f"`dkv deploy {shlex.quote(fixes.directory)} --nodes-per-machine {more}`. "
+        else:
+            fix += "give these the same `host`. "
+        fix += "Redis clients gain only if they spread over the nodes' ports."
+        yield Finding("cpu", [*facts.saturated], message, fix, "advice")
+
+
 def deletions(facts: Examination, _: Fixes) -> Findings:
     """Nodes that hold up the purging of deleted keys, or were left behind."""
     for at, message, fix in trouble.deletions(facts.answers):
@@ -390,6 +406,7 @@ CHECKS: dict[str, Callable[[Examination, Fixes], Findings]] = {
         certificates,
         disk,
         index,
+        cpu,
         deletions,
         backups,
         transactions,

@@ -8,6 +8,7 @@ import re
 import socket
 import time
 from base64 import b64decode
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import datetime
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
     from dkv._admin.admin import Admin
 
 VISITS_AT_ONCE = 32
+SATURATED = 0.7  # of a core
+LOAD_S = 1.0
 
 
 @dataclass
@@ -65,6 +68,8 @@ class Examination:
         with contextlib.suppress(Error):  # also if the key is missing
             client.get(backup_watch.MARKER, timeout=timeout_ms / 1000)
             self.is_restoring = True
+        self.saturated = self._saturated()
+        """The share of a core that each saturated node uses."""
 
     @property
     def level(self) -> int:
@@ -89,6 +94,19 @@ class Examination:
             with contextlib.suppress(Error):
                 native.update(newer[0], self._timeout_ms)
         return self._ask() if self._client._map().epoch > known.epoch else self.answers
+
+    def _saturated(self) -> dict[str, float]:
+        """The doctor's own requests cost CPU time too, so it then watches suspects in silence."""
+        suspects = self._statuses(tuple(self.answers))
+        suspects = {node: suspects[node] for node in _above(SATURATED, self.answers, suspects)}
+        if not suspects:
+            return {}
+        time.sleep(LOAD_S)
+        return _above(SATURATED, suspects, self._statuses(tuple(suspects)))
+
+    def _statuses(self, nodes: tuple[str, ...]) -> dict[str, NodeStatus]:
+        replies = zip(nodes, self._client._native.status(nodes, self._timeout_ms), strict=True)
+        return {node: NodeStatus._of(one) for node, one in replies if not isinstance(one, Error)}
 
     def _skews(self) -> dict[tuple[str, str], int]:
         """How far the second node's clock is ahead of the first one's."""
@@ -136,6 +154,18 @@ class Examination:
             context.wrap_socket(raw) as secured,
         ):
             return _expiry(secured.getpeercert(binary_form=True))
+
+
+def _above(
+    least: float, before: Mapping[str, NodeStatus], after: Mapping[str, NodeStatus]
+) -> dict[str, float]:
+    """The nodes that have used more than this share of a core between two answers."""
+    shares = {}
+    for node, one in after.items():
+        cpu_ms, ms = (one.get(key, 0) - before[node].get(key, 0) for key in ("cpu_ms", "uptime_ms"))
+        if ms > 0 and cpu_ms > least * ms:
+            shares[node] = cpu_ms / ms
+    return shares
 
 
 # ---- certificates ----

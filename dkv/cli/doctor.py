@@ -20,7 +20,7 @@ def doctor_command(
 ) -> None:
     """Find what needs attention, and say how to fix it.
 
-    The checks are nodes, membership, clocks, certificates, disk, index, deletions, backups,
+    The checks are nodes, membership, clocks, certificates, disk, index, cpu, deletions, backups,
     transactions, copies, teams, settings, versions and access. They change nothing.
 
     The exit status is 0 if there is at most advice, 1 if there is a problem, and 3 or 5 if no node

@@ -21,7 +21,7 @@ from redis_clients import connect
 import dkv
 import support
 from dkv import cli
-from dkv._admin import backup_watch, checks
+from dkv._admin import backup_watch, checks, examination
 
 
 @contextlib.contextmanager
@@ -87,6 +87,29 @@ def test_the_fixes_for_deployed_machines_are_commands():
     assert "machine replace db3 NEW --directory prod" in commands
     for command in commands:
         assert CliRunner().invoke(cli.main, [*command.split(), "--help"]).exit_code == 0, command
+
+
+def test_a_saturated_node_gets_the_advice_to_run_more_nodes(cluster3, monkeypatch):
+    """A real load would get too little of a busy machine, so the CPU times are made up."""
+    real = examination._above
+
+    def with_load(least, before, after):
+        def loaded(answers):
+            share = {"n1": 0.6, "n2": 0.9, "n3": 0}
+            times = {node: one.uptime_ms for node, one in answers.items()}
+            return {n: {"uptime_ms": ms, "cpu_ms": ms * share[n]} for n, ms in times.items()}
+
+        assert all(one.cpu_ms for one in after.values())
+        return real(least, loaded(before), loaded(after))
+
+    monkeypatch.setattr(examination, "_above", with_load)
+    monkeypatch.setattr(examination, "LOAD_S", 0.01)
+    fixes = checks.Fixes("prod", {"n1": "db1", "n2": "db2", "n3": "db2"})
+    with cluster3.client(timeout=PATIENCE_S) as client:
+        (found,) = (one for one in checks.diagnose(client, 60_000, (), fixes) if one.check == "cpu")
+        assert "same `host`" in fires(client, "cpu", "n2 (90 %)").fix
+    assert (found.nodes, found.severity) == (["n2"], "advice")
+    assert "`dkv deploy prod --nodes-per-machine 4`" in found.fix
 
 
 def test_the_async_client_has_it_and_notebooks_show_it(cluster3):
