@@ -18,6 +18,7 @@
 #   make bench-backups   continuous backups against their targets; BENCH_ARGS="--keys 100000"
 #   make bench-moves     how long joins and removals take, and what other requests notice
 #   make bench-scale     how capacity grows from 3 to 24 nodes, next to Redis Cluster
+#   make bench-machines  what three machines gain from four nodes each
 #   make bench-overload  three times the capacity, and a stall: what succeeds, and how soon it ends
 #   make bench-bulk      put_many and get_many, on healthy nodes and beside a slow disk
 #   make bench-thousand  how clusters of up to 1,000 simulated nodes change (some minutes)
@@ -30,7 +31,7 @@ BASE ?= HEAD
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear \
     bench-backups bench-bulk bench-changes bench-faults \
-    bench-features bench-overload bench-scale bench-wheel bench-worst-day
+    bench-features bench-machines bench-overload bench-scale bench-wheel bench-worst-day
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench-wheel: with-bench
 	@$(MAKE) --no-print-directory wheel DIST=build/bench WITH=loads
@@ -47,6 +48,12 @@ bench-scale: test-packages with-redis with-viz $(if $(DKV_NODE),,bench-wheel)
 	    build/release/loads/scale_load build/release/loads/slow_motion.so
 	@$(if $(DKV_NODE),,PYTHONPATH=build/bench/site) $(PY) tests/bench/scale.py \
 	    --chart build/bench/scaling.svg $(BENCH_ARGS)
+
+bench-machines: test-packages with-redis $(if $(DKV_NODE),,bench-wheel)
+	@$(MAKE) -s --no-print-directory -f csrc/build.mk \
+	    build/release/loads/scale_load build/release/loads/slow_motion.so
+	@$(if $(DKV_NODE),,PYTHONPATH=build/bench/site) $(PY) tests/bench/nodes_per_machine.py \
+	    $(BENCH_ARGS)
 
 bench-overload: test-packages with-redis
 	@$(MAKE) -s --no-print-directory -f csrc/build.mk \

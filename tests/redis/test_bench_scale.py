@@ -1,4 +1,4 @@
-"""The table and the verdict of `make bench-scale`, and a small run."""
+"""The tables and the verdicts of `make bench-scale` and `make bench-machines`, and a small run."""
 
 import importlib
 import json
@@ -23,6 +23,16 @@ def test_medians_are_compared_with_three_nodes_and_with_the_targets(scale):
     lines = scale.report.medians(results)
     assert scale.report.markdown(lines).endswith("| SET, dkv | 20 | 16 (0.80) | 10 (0.52) |")
     assert scale.report.misses(lines) == ["SET on 12 nodes: 0.52 misses the target of 0.45"]
+
+
+def test_several_nodes_per_machine_are_compared_with_one_and_with_the_targets(scale):
+    bench = importlib.import_module("nodes_per_machine")
+    own, one, spread = bench.OWN, bench.ONE_PORT, bench.SPREAD
+    times = {("put", own, 1): [10, 90, 9], ("put", own, 4): [4]}
+    times |= {("SET", one, 1): [20], ("SET", spread, 4): [5]}
+    found = bench.gains(times)
+    assert found == {("put", own, 4): 2.5, ("SET", spread, 4): 4}
+    assert bench.misses(found) == ["put: 2.50 misses the target of 3"]
 
 
 @pytest.mark.long
