@@ -527,16 +527,22 @@ class Machines(Deployment):
         """A machine must not get two copies of a key, except in experiments without systemd."""
         if not self.setup.systemd and max(self.nodes_per_machine, self._allowed) == 1:
             return
+        # If `dkv plan` has put copies together, a dead machine must still be replaceable.
+        if (sharing := self._sharing_keys(ring)) and not (before and self._sharing_keys(before)):
+            raise InvalidArgumentError(
+                f"{', '.join(sharing)} would hold copies of the same keys on the machine "
+                f"{self.processes[sharing[0]].shell.destination}: {ring.replication} copies "
+                "need as many machines, and a machine's nodes need the same host and zone",
+                nodes=sharing,
+            )
+
+    def _sharing_keys(self, ring: Ring) -> list[str]:
+        """The nodes that hold the same keys, of the first machine that has such nodes."""
         for host in dict.fromkeys(one.host for one in self.processes.values()):
             there = [id for id, one in self.processes.items() if one.host == host]
-            sharing = colocation.sharing_keys(ring, there)
-            if sharing and not (before and colocation.sharing_keys(before, there)):
-                raise InvalidArgumentError(
-                    f"{', '.join(sharing)} would hold copies of the same keys on the machine "
-                    f"{self.processes[sharing[0]].shell.destination}: {ring.replication} copies "
-                    "need as many machines, and a machine's nodes need the same host and zone",
-                    nodes=sharing,
-                )
+            if sharing := colocation.sharing_keys(ring, there):
+                return sharing
+        return []
 
     def divide_memory(self, count: int) -> None:
         """Records the memory limits for `count` nodes on a machine, if that is more than before."""
