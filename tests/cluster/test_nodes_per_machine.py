@@ -1,19 +1,26 @@
-"""Several services on each machine, with real sshd and a stand-in for systemd."""
+"""Several services on each machine, with real sshd and a stand-in for systemd.
+
+The last test has a real systemd.
+"""
 
 import json
 import re
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import nspawn
 import pytest
 from deployments import deploy, interrupted, run, wheel
-from machines import imitate_systemd, in_network
+from machines import imitate_systemd, in_network, run_in_network
 from manual import blocks
 from processes import PATIENCE_S, wait_for_success
 
 import dkv
 import support
 from dkv import node_program
-from dkv._cluster import colocation, service
+from dkv._cluster import backup_service, colocation, service
 
 MIB = 1 << 20
 THREE = ["db1", "db2", "db3"]
@@ -258,3 +265,67 @@ def test_python_keeps_copies_apart_and_a_machine_needs_no_first_node(network):
     with dkv.Cluster.attach("prod") as cluster:
         assert cluster.machine(cluster.replace("db2", machine="db4")) == "db4"
     assert {name: len(ids) for name, ids in layout().items()} == {"db1": 1, "db3": 2, "db4": 2}
+
+
+@pytest.mark.release
+@in_network(2)
+def test_the_backup_service_belongs_to_one_node_of_its_machine(network):
+    """Scripts stand in for Python and the service, so nothing connects to S3."""
+    own = wheel("own.whl", node_program.path().read_bytes())
+    servers = deploy(network, f"db1 db2 --replication 1 --nodes-per-machine 2 --wheel {own}")
+    backup_service.BackupService._await_moment = lambda *_: None
+    for server in servers:
+        server.install("backup-service", "exit 0")
+        server.install("install", 'mkdir -p "$4"')
+        server.install("python3", '[ "$2" != venv ] || { mkdir bin; cp "$0" bin/python; }')
+    assert "runs on db2 or db1" in run("deploy prod --backup s3://bucket/prod")
+    units = [one.etc / "systemd/system/dkv-backup.service" for one in servers]
+    run("machine remove n1")
+    assert "WantedBy=dkv-node-2.service" in units[0].read_text()
+    assert "=/etc/dkv-2/backup/environment" in units[0].read_text()
+    run("machine remove n4")
+    assert "WantedBy=dkv-node.service" in units[1].read_text()
+    assert "--next-to=n2" in units[1].read_text()
+
+
+@pytest.mark.release
+def test_an_operator_with_0_6_0_changes_nothing(tmp_path):
+    from test_upgrade import tree_of
+
+    run_in_network(operate_with, 1, tmp_path, tree_of("0.6.0"))
+
+
+def operate_with(network, tree):
+    (db1,) = deploy(network, "db1 --nodes-per-machine 2")
+    old = ["env", f"PYTHONPATH={tree}", sys.executable, "-m", "dkv"]
+    before = pids(), leftovers(db1)
+    for words in (["machine", "remove", "n2"], ["down", "--delete"]):
+        done = subprocess.run([*old, *words, "--directory=prod"], capture_output=True, text=True)
+        assert done.returncode and "'slot'" in done.stderr
+    assert (pids(), leftovers(db1)) == before and run("get greeting").strip() == "hello"
+
+
+@pytest.mark.release
+@pytest.mark.alone
+@nspawn.needed
+def test_no_write_fails_while_systemd_restarts_whole_machines(tmp_path):
+    nspawn.run(grow_and_restart_under_load, 3, tmp_path)
+
+
+def grow_and_restart_under_load(network):
+    run("deploy prod db1 db2 db3")
+    store()
+    with dkv.Cluster.attach("prod") as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        first = cluster.pid("n1")
+        with ThreadPoolExecutor() as pool:
+            growth = pool.submit(cluster.resize, 6)
+            while not growth.done():
+                for key in list(VALUES)[:10]:
+                    client.put(key, VALUES[key], write="all")
+            growth.result()
+        assert cluster.pid("n1") != first
+    network.servers["db1"].power_off()
+    network.servers["db1"].power_on()
+    wait_for_success(lambda: dkv.connect("10.0.0.1:7002", tls="prod/tls").close())
+    wait_for_success(lambda: dkv.connect("10.0.0.1:7001", tls="prod/tls").close())
+    assert layout()["db1"] == ["n1", "n4"]
