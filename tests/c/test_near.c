@@ -1,8 +1,10 @@
 /* A node that lacks a key sends Redis reads to its nearest replica (coordinator/request/near.h). */
 static char **zones, **hosts;
 #define MEMBER(i, name) ((dkv_member){.id = (name), .zone = zones[i], .host = hosts[i]})
-#define FEATURE_LEVEL 5
+static unsigned char feature_level = 7;
+#define FEATURE_LEVEL feature_level
 
+#include "coordinator/lease/leases.h"
 #include "model/commands.h"
 #include "replica_world.h"
 
@@ -98,15 +100,22 @@ static void a_plain_get_asks_the_owner(void) {
     teardown();
 }
 
-static void reads_avoid_a_dead_replica_until_it_returns(void) {
+static void avoid_a_dead_replica(unsigned char level) {
+    feature_level = level;
     begin((char *[NODES_MAX]){"a", "b", "b", "b"}, unnamed);
     CHECK(readers(ENTRY) == bit(2));
     kill(2);
+    if (level == 7) advance(DKV_GRANT_MS); /* queries wait for the end of its leases */
     get(ENTRY, keys[0], DKV_LEVEL_ALL);
     CHECK(readers(ENTRY) == bit(1));
     start(2);
     ADVANCE_UNTIL(readers(ENTRY) == bit(2));
     teardown();
+}
+
+static void reads_avoid_a_dead_replica_until_it_returns(void) {
+    avoid_a_dead_replica(5);
+    avoid_a_dead_replica(7);
 }
 
 static void reads_get_around_a_silent_replica(void) {

@@ -190,6 +190,16 @@
     X(CONFIRM_IN_LEASE)     /* a write is confirmed without a replica that holds a lease */        \
     X(DECIDE_IN_LEASE)      /* the same for a conditional write */                                 \
     X(KEEP_TERM)            /* a holder does not hear that it has missed a write */                \
+    X(SHOW_PAST_HOLDER)     /* a linearizable read returns a record that a holder lacks */         \
+    X(SHOW_IN_TERM)         /* ... or that a later holder lacks, which is not told */              \
+    X(SHOW_AT_OUTSIDER)     /* ... at a node that knows no grants */                               \
+    X(SHOW_IN_BUNDLE)       /* ... in a bundle */                                                  \
+    X(SHOW_IN_ROUND)        /* ... in a round that writes for another update */                    \
+    X(REFUSE_PAST_HOLDER)   /* ... in a round that changes nothing */                              \
+    X(RENEW_FOR_HOLDER)     /* such a round writes the record again for the holder */              \
+    X(QUERY_UNSETTLED)      /* a holder answers a query with a record that is in flight */         \
+    X(QUERY_AT_ANY_LEVEL)   /* a holder answers a query alone below feature level 7 */             \
+    X(TRACK_AT_HOLDER)      /* a holder answers a tracked query alone */                           \
     X(FORGET_GRANTS)        /* a node that has restarted ignores its earlier leases */             \
     X(DELETE_IN_LEASE)      /* the same for a deletion */                                          \
     X(LOCK_IN_LEASE)        /* the same for the lock of a transaction */                           \

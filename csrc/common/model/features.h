@@ -84,6 +84,7 @@
  *                     members that are left behind (node/absence.h): Hello.left, Closing.left and
  *                     `stance`, Closing.missing in questions, format 2 of the facts
  *                     the question of CLIENT LIST (redis/commands/clients.c)
+ *                     settled records, and queries under leases (coordinator/lease/leases.h)
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -180,6 +181,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_PANELS = 7,
     DKV_FEATURE_ABSENCES = 7,
     DKV_FEATURE_CLIENT_LISTS = 7,
+    DKV_FEATURE_SETTLED_READS = 7,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

@@ -40,6 +40,7 @@ void dkv_coordinator_del(dkv_replica *replica) {
     dkv_shown_free(&self->shown);
     dkv_lanes_free(&self->lanes);
     dkv_unchanged_free(&self->unchanged);
+    free(self->settled);
     free(self->grants.to);
     free(self->restart.peers);
     free(self);

@@ -60,6 +60,7 @@ typedef struct dkv_coordinator {
     dkv_map vigils;         /* by attempt: the requests that wait for it, see held.h */
     dkv_map leaders;        /* by dkv_query.line: the latest query with a get of its own */
     dkv_restart restart;
+    struct dkv_settled_set *settled; /* see settled.h; NULL: none yet */
     dkv_grants grants;
     struct dkv_leases *leases; /* those that this node holds; NULL: none */
     dkv_origins relayed;       /* unknown to the own store, see relay.c */
@@ -153,6 +154,7 @@ typedef enum read_phase {
     READ_COLLECTING, /* waits until enough replicas have answered */
     READ_FETCHING,   /* waits for the newest value */
     READ_REPAIRING,  /* waits until enough replicas have the newest record on disk */
+    READ_SETTLING,   /* waits until the holders of leases have it too */
 } read_phase;
 
 /* How many replicas of a set must answer. */
@@ -173,9 +175,10 @@ typedef struct request {
     reply_to to;
     dkv_op op;
     dkv_level level;
-    bool is_write; /* it is the first field of a write_request */
-    uint8_t phase; /* write_phase or read_phase */
-    bool in_bulk;  /* see dkv_request and relay.h */
+    bool is_write;       /* it is the first field of a write_request */
+    uint8_t phase;       /* write_phase or read_phase */
+    bool in_bulk;        /* see dkv_request and relay.h */
+    bool awaits_holders; /* a read or a round: its timer is due when a lease ends early */
     int64_t deadline_ns;
     int64_t waits_until_ns; /* see dkv_request.local.wait_ms; 0: it does not wait */
     dkv_key_hash hash;
@@ -309,6 +312,16 @@ typedef struct write_request {
     int64_t doubts_ns; /* then it goes into doubt, by rule e there; 0: no time is set */
 } write_request;
 
+/* What a read needs to settle its record (read_settle.c). The masks are of places. */
+typedef struct dkv_settling {
+    uint16_t having;    /* has reported the record or a newer one, durable or not */
+    uint16_t served;    /* was sent the record, and a question after it */
+    uint16_t tried;     /* was asked to settle the record ... */
+    uint16_t asked;     /* ... and may still answer */
+    int64_t since_ns;   /* when the phase began */
+    int64_t in_time_ns; /* a node that knows no grants waits for all replicas until then */
+} dkv_settling;
+
 typedef struct read_request {
     request r;
     dkv_request asked; /* whole, like that of a write */
@@ -343,6 +356,7 @@ typedef struct read_request {
     dkv_held own_held; /* of the record that this read has given to the own store */
     /* By place: records that were sent and are not confirmed yet. */
     uint8_t repairs_in_flight[DKV_REPLICAS_MAX];
+    dkv_settling settling;
 } read_request;
 
 #endif

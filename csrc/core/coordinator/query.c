@@ -1,6 +1,6 @@
 /* Commands that only read. A query lets a get at level QUORUM or ALL find the record, and runs its
  * commands on the result. So it is as linearizable as that get, and usually needs neither a promise
- * nor a sync.
+ * nor a sync. A holder of leases usually needs no other replica either (leases.h, rule 18).
  *
  * A node that is no replica forwards the query to one, so that only the answers travel. If that one
  * fails or is slow, the node does the work itself. At feature level 1 it always does.

@@ -1,11 +1,12 @@
-/* The leases that this node grants, and the replicas for which writes wait: rules 9 to 16 of
- * leases.h. */
+/* The leases that this node grants, and the replicas for which writes and reads wait: rules 9 to
+ * 17 of leases.h. */
 #include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/err.h"
 #include "coordinator/lease/leases.h"
+#include "coordinator/lease/settled.h"
 #include "coordinator/request/internal.h"
 #include "member/busy.h"
 
@@ -268,16 +269,80 @@ bool dkv_grants_are_elsewhere(const dkv_replica *replica, const write_request *w
     if (w->r.own_place < 0 || q->places >> w->r.own_place & 1) return false;
     if (replica->coordinator->grants.has_settled || DKV_PLANTED(COORDINATE_WHEN_NEW)) return false;
     if (w->r.to.link == NOBODY) return false; /* it deletes a key that has ended, see begin.c */
-    return dkv_op_writes(w->r.op) && q->needs && q->needs < q->n && may_have_holders(replica);
+    bool shows = dkv_settled_is_required(replica); /* rule 17 */
+    return (dkv_op_writes(w->r.op) || shows) && q->needs && q->needs < q->n &&
+           may_have_holders(replica);
+}
+
+/* ---- linearizable reads ---- */
+
+/* Rule 12 applies only from the moment when the node is ready. */
+bool dkv_grants_are_known(const dkv_replica *replica, const request *r) {
+    return r->own_place >= 0 && r->quotas[0].places >> r->own_place & 1 && replica->ready;
+}
+
+/* A holder has a map without a change, at most one step away from that of `r`. So it is one of the
+ * replicas that reads ask. There is none when a step in the middle of a change has settled. */
+unsigned dkv_grants_holders(const dkv_replica *replica, const dkv_moment *at, const request *r,
+                            dkv_version version) {
+    if (!dkv_settled_is_required(replica) || dkv_settled_has(replica, r->hash.token, version) ||
+        (r->placement->former && replica->coordinator->grants.has_settled) ||
+        DKV_PLANTED(SHOW_PAST_HOLDER))
+        return 0;
+    bool are_known = dkv_grants_are_known(replica, r);
+    unsigned places = 0;
+    for (unsigned i = 0; i < r->n; i++) {
+        if (dkv_replica_is_own(r, i)) continue;
+        if (!are_known || may_hold(replica, at, r->list[i])) places |= 1u << i;
+    }
+    return places & r->quotas[0].places;
+}
+
+int64_t dkv_grants_urge(dkv_replica *replica, const dkv_moment *at, const request *r,
+                        unsigned places, int64_t since_ns) {
+    const dkv_peers *peers = replica->options.peers;
+    int64_t next_ns = INT64_MAX;
+    for (unsigned i = 0; i < r->n; i++) {
+        if (!(places >> i & 1)) continue;
+        uint16_t member = r->list[i];
+        const grant *g = &replica->coordinator->grants.to[member];
+        int64_t due_ns =
+            since_ns + dkv_ns_of_ms(DKV_REVOKE_MS) + dkv_peers_busy_margin_ns(peers, member);
+        if (at->now_ns >= due_ns || dkv_peers_reach(peers, member) == DKV_REACH_DOWN ||
+            dkv_grants_is_slow(replica, at, member)) {
+            revoke(replica, at, member);
+            due_ns = INT64_MAX;
+        }
+        if (due_ns < next_ns) next_ns = due_ns;
+        if (g->until_ns < next_ns) next_ns = g->until_ns;
+    }
+    return next_ns;
+}
+
+void dkv_grants_pass_over(dkv_replica *replica, const request *r, dkv_version version,
+                          unsigned having) {
+    if (r->own_place < 0 || !dkv_settled_is_required(replica) ||
+        dkv_settled_has(replica, r->hash.token, version) || DKV_PLANTED(SHOW_IN_TERM))
+        return;
+    for (unsigned i = 0; i < r->n; i++) {
+        if (!dkv_replica_is_own(r, i) && !(having >> i & 1))
+            replica->coordinator->grants.to[r->list[i]].terms++;
+    }
+    dkv_store_entry own = {0};
+    dkv_store_peek(replica->options.store, r->hash, &own);
+    if (dkv_version_cmp(own.version, version) < 0) dkv_leases_note_lack(replica, r->hash.token);
 }
 
 /* ---- events ---- */
 
-/* The writes that wait look at their holders again in the next tick. */
-static void wake_writes(dkv_replica *replica, const dkv_moment *at) {
+/* The requests that wait look at their holders again in the next tick. */
+static void wake_requests(dkv_replica *replica, const dkv_moment *at) {
     for (request *r = replica->coordinator->requests; r; r = r->next) {
-        bool waits = r->is_write && ((write_request *)r)->held_ns;
-        if (waits && r->phase != WRITE_FORWARDED) dkv_replica_set_timer(replica, r, at->now_ns);
+        bool is_held = r->is_write && ((write_request *)r)->held_ns && r->phase != WRITE_FORWARDED;
+        if (is_held || r->awaits_holders) dkv_replica_set_timer(replica, r, at->now_ns);
+    }
+    for (request *r = replica->coordinator->rounds; r; r = r->next) {
+        if (r->awaits_holders) dkv_replica_set_timer(replica, r, at->now_ns);
     }
 }
 
@@ -319,7 +384,7 @@ void dkv_grants_message(dkv_replica *replica, const dkv_moment *at, dkv_link lin
     } else if (message->kind == DKV_MSG_LEAVING ||
                (g->revocation && message->id == g->revocation)) {
         g->until_ns = g->warned_ns = 0;
-        wake_writes(replica, at);
+        wake_requests(replica, at);
     }
 }
 
@@ -327,5 +392,5 @@ void dkv_grants_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_
     grant *g = &replica->coordinator->grants.to[peer];
     g->is_told = g->is_slow = false;
     g->delay_ns = 0;
-    if (at->now_ns < g->until_ns) wake_writes(replica, at);
+    if (at->now_ns < g->until_ns) wake_requests(replica, at);
 }

@@ -1,4 +1,4 @@
-/* The leases that this node holds: rules 1 to 8 of leases.h. */
+/* The leases that this node holds: rules 1 to 8 and 18 of leases.h. */
 #include "coordinator/lease/leases.h"
 
 #include <assert.h>
@@ -6,6 +6,7 @@
 
 #include "base/err.h"
 #include "coordinator/internal.h"
+#include "coordinator/lease/settled.h"
 #include "heal/heal.h"
 
 #define READS_MIN 4u                 /* within DKV_LEASE_MS, for one question */
@@ -181,20 +182,38 @@ static bool is_current(const dkv_replica *replica, dkv_key_hash hash, const dkv_
     return dkv_version_cmp(newest.version, answer->record.version) == 0;
 }
 
+/* No lease covers a read of `token`. It counts for rule 1. */
+static void want(dkv_replica *replica, const dkv_moment *at, uint64_t token) {
+    const dkv_shares *shares = &replica->options.placement->shares;
+    int64_t share = dkv_shares_find(shares, token);
+    if (share < 0) return;
+    if ((!replica->coordinator->leases || has_jumped(replica->coordinator->leases, at)) &&
+        !begin(replica, at))
+        return;
+    count_read(replica, at, &shares->all[share]);
+    compare(replica, at, share);
+}
+
+bool dkv_leases_cover_query(dkv_replica *replica, const dkv_moment *at, dkv_key_hash hash) {
+    bool has_level = dkv_has(replica->options.features->level, DKV_FEATURE_SETTLED_READS) ||
+                     DKV_PLANTED(QUERY_AT_ANY_LEVEL);
+    if (!has_level || !may_hold(replica)) return false;
+    if (!dkv_leases_cover(replica, at, hash.token)) {
+        want(replica, at, hash.token);
+        return false;
+    }
+    dkv_store_entry newest = {0};
+    dkv_store_peek(replica->options.store, hash, &newest);
+    return dkv_settled_has(replica, hash.token, newest.version) || DKV_PLANTED(QUERY_UNSETTLED);
+}
+
 bool dkv_leases_prove(dkv_replica *replica, const dkv_moment *at, dkv_key_hash hash,
                       const dkv_fetched *answer, bool is_fresh) {
-    const dkv_shares *shares = &replica->options.placement->shares;
     if (!is_fresh && !is_miss(at, answer)) return false;
     if (!is_current(replica, hash, answer) || !may_hold(replica)) return false;
     if (is_fresh && DKV_PLANTED(HIT_WITHOUT_LEASE)) return true;
     if (dkv_leases_cover(replica, at, hash.token)) return true;
-    int64_t share = dkv_shares_find(shares, hash.token);
-    if (share < 0) return false;
-    if ((!replica->coordinator->leases || has_jumped(replica->coordinator->leases, at)) &&
-        !begin(replica, at))
-        return false;
-    count_read(replica, at, &shares->all[share]);
-    compare(replica, at, share);
+    want(replica, at, hash.token);
     return false;
 }
 

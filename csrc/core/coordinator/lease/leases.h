@@ -1,6 +1,7 @@
-/* Leases, with which a replica answers two kinds of *reads* alone: a fresh get (read_fresh.c), and
- * a *miss*, which is any get at level ONE of a key that it lacks, or has as a tombstone or an
- * expired value. Without them it may have missed a write at QUORUM or ONE, and must ask the others.
+/* Leases, with which a replica answers three kinds of *reads* alone: a fresh get (read_fresh.c), a
+ * query (query.c), and a *miss*, which is any get at level ONE of a key that it lacks, or has as a
+ * tombstone or an expired value. Without them it may have missed a write at QUORUM or ONE, and must
+ * ask the others.
  *
  * A lease is the promise of a *grantor* to a *holder*: "for a while, I confirm no write of your
  * keys that you do not have". Only the replicas of a key coordinate writes that can be confirmed
@@ -49,17 +50,34 @@
  *     (heal/catch_up.c). Unless it is suspected, writes give it DKV_WARN_MS to answer.
  *     The own disk is slow at once if the write's round has already given up waiting for it.
  *
- * Invariant: while a node may answer alone, it has every confirmed write of the share, or a newer
- * record. Proof: look at the moment when the coordinator let the write go on (rule 9). Either the
- * node had the record, and rule 4 covers its loss. Or it held no lease from the coordinator, so its
- * present term began later. Then it has compared its digest with those of all replicas since, and
- * one of them had the record on disk.
+ * A *query* is linearizable (query.c), so it must also see what any other read has returned:
+ * 17. What holds for confirming a write also holds for showing it. Rules 7, 9, 10, 12 and 13 apply
+ *     to the record that a get at QUORUM returns, that a bundle reads, or on which an update
+ * without a change depends. A holder needs it only in memory. One that still lacks it after
+ *     DKV_REVOKE_MS loses its lease. A record that has passed these rules with the votes of a
+ *     majority is *settled*.
+ * 18. A holder answers a query alone if it has no record of the key, or knows that its newest one
+ * is settled (settled.h). It does if it has returned the record, has confirmed it in a round, or
+ *     the horizon has passed it. Confirming an ordinary write is not enough: if that reply is lost,
+ *     the write may be repeated unless a majority has shown it to a reader (outcome/shown.h).
+ *     A tracked query asks a majority, because reports of newer records may have passed already.
+ * 19. A reader that knows no grants takes all replicas for holders. If one of them is late, it lets
+ *     a replica settle the record, and the next one if that is silent (read/read_settle.c).
+ * 20. Rule 18 needs feature level 7, because earlier releases ignore rule 17. A node follows rule
+ * 17 as soon as it has promised that level: a holder may learn of the level first.
+ *
+ * Invariant: while a node may answer alone, it has every confirmed write and every settled record
+ * of the share, or a newer record. So a query under rule 18 misses nothing that a client has seen,
+ * and no later query can miss its result. Proof: look at the moment when the coordinator let the
+ * write or read go on (rule 9). Either the node had the record, and rule 4 covers its loss. Or it
+ * held no lease from the coordinator, so its present term began later. Then it has compared its
+ * digest with those of all replicas since, and one of them had the record on disk.
  *
  * Assumption: no monotonic clock runs a tenth faster than another one. The time of an event must be
  * read after its request or message has arrived.
  *
- * Writes that are not confirmed are not covered. Neither is a holder that was declared lost while
- * it runs, for the rest of its leases. */
+ * Other records are not covered. Neither is a holder that was declared lost while it runs, for the
+ * rest of its leases. */
 #ifndef DKV_COORDINATOR_LEASES_H
 #define DKV_COORDINATOR_LEASES_H
 
@@ -85,6 +103,9 @@ void dkv_leases_drop(dkv_replica *replica);
 
 /* Whether this node may answer a read of `token` alone. If so, the read counts for rule 1. */
 bool dkv_leases_cover(dkv_replica *replica, const dkv_moment *at, uint64_t token);
+
+/* Whether this node may answer a query of the key alone (rule 18). It counts for rule 1. */
+bool dkv_leases_cover_query(dkv_replica *replica, const dkv_moment *at, dkv_key_hash hash);
 
 /* This node is the only replica that a read has asked, and has this answer. Returns true if the
  * answer needs no other replica. Every miss and every fresh get counts for rule 1. */
@@ -120,6 +141,24 @@ void dkv_grants_measure(dkv_replica *replica, const dkv_moment *at, struct write
  * it up. */
 bool dkv_grants_hold_up(dkv_replica *replica, const dkv_moment *at, struct write_request *w,
                         const struct request *sent);
+
+/* Whether this node knows who holds leases for the key of `r`: they all need one from it. */
+bool dkv_grants_are_known(const dkv_replica *replica, const struct request *r);
+
+/* Rules 17 and 19: the places of the other replicas that must have the record before `r` shows it.
+ */
+unsigned dkv_grants_holders(const dkv_replica *replica, const dkv_moment *at,
+                            const struct request *r, dkv_version version);
+
+/* `r` has waited for the holders at these places since `since_ns`. Revokes their leases if it is
+ * time. Returns when `r` has to look at them again. Set r->awaits_holders to be woken earlier. */
+int64_t dkv_grants_urge(dkv_replica *replica, const dkv_moment *at, const struct request *r,
+                        unsigned places, int64_t since_ns);
+
+/* `r` goes on although only the replicas at the places `having` are known to have the record (rules
+ * 7 and 10). No holder lacks it. */
+void dkv_grants_pass_over(dkv_replica *replica, const struct request *r, dkv_version version,
+                          unsigned having);
 
 /* The parts of rule 11, which bundles use too. A write that began at `begun_ns` has just reached
  * its level. Returns until when further confirmations are in time. */

@@ -22,6 +22,17 @@ void dkv_read_peer_changed(dkv_replica *replica, const dkv_moment *at, read_requ
 
 void dkv_read_proceed_many(dkv_replica *replica, const dkv_moment *at, read_request *q);
 
+/* ---- read_settle.c; these may end the read ---- */
+
+/* Enough replicas have the record on disk. Returns it when it is settled. */
+void dkv_read_settle(dkv_replica *replica, const dkv_moment *at, read_request *q);
+
+/* The events of replica `i` in the phase SETTLING. */
+void dkv_read_settle_answered(dkv_replica *replica, const dkv_moment *at, read_request *q,
+                              unsigned i, const dkv_message *message);
+void dkv_read_settle_peer_changed(dkv_replica *replica, const dkv_moment *at, read_request *q,
+                                  unsigned i);
+
 /* ---- read_fresh.c ---- */
 
 void dkv_read_proceed_fresh(dkv_replica *replica, const dkv_moment *at, read_request *q);
@@ -42,10 +53,17 @@ static inline bool dkv_read_has_found_value(const read_request *q) {
     return dkv_read_has_found(q) && q->kind == DKV_KIND_VALUE && !q->has_expired;
 }
 
+static inline bool dkv_read_has_found_lock(const read_request *q) {
+    return dkv_read_has_found_value(q) && dkv_type_is_lock(q->type);
+}
+
 /* Asks replica `i` for its record. A peer leaves out the value unless `with_value` is set, and so
  * does the own store for a fresh get. */
 void dkv_read_ask(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
                   bool with_value);
+
+/* Sends the newest record to replica `i`. */
+void dkv_read_repair(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i);
 
 /* Sets q->is_final if the answer of the own store needs no other replica. */
 void dkv_read_prove(dkv_replica *replica, const dkv_moment *at, read_request *q,

@@ -1,6 +1,6 @@
 /* One client's get. coordinator.h has the rules. This file contains level ONE and the events of all
- * levels, read_many.c contains QUORUM and ALL, read_fresh.c fresh gets, and read_steps.c what they
- * share.
+ * levels, read_many.c and read_settle.c contain QUORUM and ALL, read_fresh.c fresh gets, and
+ * read_steps.c what they share.
  *
  * Each answer changes the `progress` of its replica. Then `proceed` asks more replicas, waits, or
  * ends the read. The phases, and the functions that change them:
@@ -14,6 +14,8 @@
  *   FETCHING <-> REPAIRING    dkv_read_proceed_many: the value came, or a newer record was found
  *   FETCHING -> COLLECTING    begin_again: the record is out of reach, once at most
  *   REPAIRING -> end          bring_up_to_date: enough replicas have the record on disk
+ *   REPAIRING -> SETTLING     dkv_read_settle: they have, but a holder of leases may lack it
+ *   SETTLING -> end           dkv_read_settle: no holder lacks it
  *
  * From each phase a read also ends at its deadline (read_due), and when too few replicas can
  * still answer.
@@ -91,7 +93,9 @@ static void proceed_one(dkv_replica *replica, const dkv_moment *at, read_request
 
 /* Asks more replicas, waits for answers, or ends the read. */
 static void proceed(dkv_replica *replica, const dkv_moment *at, read_request *q) {
-    if (dkv_read_asks_many(q)) {
+    if (q->r.phase == READ_SETTLING) {
+        dkv_read_settle(replica, at, q);
+    } else if (dkv_read_asks_many(q)) {
         unsigned useless = DKV_SET(FAILED) | DKV_SET(NOT_IN_SYNC);
         if (dkv_replica_count(&q->r, useless)) ask_all(replica, at, q);
         dkv_read_proceed_many(replica, at, q);
@@ -108,22 +112,31 @@ static bool comes_first(const dkv_placement *placement, uint64_t token, bool fai
     return dkv_placement_own_place(placement, token) < n;
 }
 
-static bool may_answer_alone(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked,
-                             uint64_t token) {
-    if (asked->is_fresh) return dkv_leases_cover(replica, at, token);
-    return comes_first(replica->options.placement, token, asked->failover) &&
-           !dkv_heal_is_behind(replica->heal, at, token);
+/* Whether this is the get of a query that leases can cover (leases.h, rule 18). */
+static bool is_for_query(reply_to to, const dkv_request *asked) {
+    return asked->op == DKV_OP_GET && !asked->condition && asked->level == DKV_LEVEL_QUORUM &&
+           to.callee && to.callee->stands_for_client && asked->any_type &&
+           (!asked->peer.wants_end || DKV_PLANTED(TRACK_AT_HOLDER));
 }
 
-/* The own store has no living value, but a record with this version, or none. A fresh get has
- * checked the leases already. */
+static bool may_answer_alone(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked,
+                             dkv_key_hash hash) {
+    if (asked->level == DKV_LEVEL_QUORUM) return dkv_leases_cover_query(replica, at, hash);
+    if (asked->is_fresh) return dkv_leases_cover(replica, at, hash.token);
+    return comes_first(replica->options.placement, hash.token, asked->failover) &&
+           !dkv_heal_is_behind(replica->heal, at, hash.token);
+}
+
+/* The own store has no living value, but a record with this version, or none. A fresh get and a
+ * query have checked the leases already. */
 static bool miss_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to, uint64_t token,
-                         dkv_version version, bool is_fresh) {
-    if (!is_fresh && !dkv_leases_cover(replica, at, token)) return false;
+                         dkv_version version, const dkv_request *asked) {
+    bool is_covered = asked->is_fresh || asked->level == DKV_LEVEL_QUORUM;
+    if (!is_covered && !dkv_leases_cover(replica, at, token)) return false;
     dkv_clock_observe(&replica->clock, at->wall_ms, version.hlc);
     dkv_reply reply = {.err = DKV_ERR_NOT_FOUND,
                        .detail = dkv_slice_of(dkv_err_sentence(DKV_ERR_NOT_FOUND)),
-                       .is_fresh = is_fresh,
+                       .is_fresh = asked->is_fresh,
                        .watch.version = version};
     replica->counts.misses_alone++;
     dkv_replica_reply(replica, at, to, DKV_OP_GET, &reply);
@@ -131,7 +144,7 @@ static bool miss_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to
 }
 
 /* At level ONE, the answer of the first replica is enough if it has the value, or holds leases.
- * While keys move, another node may be the one to ask. */
+ * A query always needs leases. While keys move, another node may be the one to ask. */
 bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *asked, dkv_key_hash hash) {
     const dkv_placement *placement = replica->options.placement;
@@ -141,14 +154,17 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     bool asks_one = asked->op == DKV_OP_GET && !asked->condition && asked->level <= DKV_LEVEL_ONE;
     if (asks_one && !asked->is_fresh && (!to.callee || to.id)) /* a client waits for it */
         dkv_heal_note_get(replica->heal, at, hash.token);
-    if (!asks_one || placement->former || dkv_replica_may_be_lost(replica)) return false;
-    if (!may_answer_alone(replica, at, asked, hash.token)) return false;
-    if (!dkv_store_find(replica->options.store, asked->key, hash, &record) ||
-        record.kind != DKV_KIND_VALUE) {
+    if (!asks_one && !is_for_query(to, asked)) return false;
+    if (placement->former || dkv_replica_may_be_lost(replica)) return false;
+    if (!may_answer_alone(replica, at, asked, hash)) return false;
+    /* A query that has to read the disk asks a majority, so it tries the kernel's cache first. */
+    bool is_found = asks_one ? dkv_store_find(replica->options.store, asked->key, hash, &record)
+                             : dkv_store_fetch(replica->options.store, asked->key, hash, &record);
+    if (!is_found || record.kind != DKV_KIND_VALUE) {
         dkv_store_entry entry = {.kind = DKV_KIND_TOMBSTONE};
         dkv_store_peek(replica->options.store, hash, &entry);
         return entry.kind == DKV_KIND_TOMBSTONE &&
-               miss_at_once(replica, at, to, hash.token, entry.version, asked->is_fresh);
+               miss_at_once(replica, at, to, hash.token, entry.version, asked);
     }
     if (dkv_type_is_lock(record.type)) return false;
     dkv_replica_note_end(replica, at, &record);
@@ -157,8 +173,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     uint64_t end =
         dkv_replica_end_to_judge(record.expires_ms, dkv_has_field_ends(record.type, record.value));
     life found = dkv_replica_life(replica, at, at->now_ns, INT64_MAX, end);
-    if (found == EXPIRED)
-        return miss_at_once(replica, at, to, hash.token, record.version, asked->is_fresh);
+    if (found == EXPIRED) return miss_at_once(replica, at, to, hash.token, record.version, asked);
     if (found != LIVES) return false;
     dkv_clock_observe(&replica->clock, at->wall_ms, record.version.hlc);
     dkv_reply reply = {
@@ -188,6 +203,14 @@ static int find_partner(dkv_replica *replica, const dkv_moment *at, const read_r
     return is_up && !is_full ? homes.places[k] : -1;
 }
 
+/* Whether a holder of leases besides the partner is likely to be needed (read_settle.c). */
+static bool needs_third(dkv_replica *replica, const dkv_moment *at, const read_request *q,
+                        int partner) {
+    dkv_store_entry own = {0};
+    dkv_store_peek(replica->options.store, q->r.hash, &own);
+    return dkv_grants_holders(replica, at, &q->r, own.version) & ~(1u << partner);
+}
+
 void dkv_read_begin(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     q->r.phase = dkv_read_asks_many(q) ? READ_COLLECTING : READ_SEARCHING;
     q->begun_ns = at->now_ns;
@@ -199,6 +222,7 @@ void dkv_read_begin(dkv_replica *replica, const dkv_moment *at, read_request *q)
             ask_all(replica, at, q);
         } else {
             ask(replica, at, q, (unsigned)partner);
+            if (needs_third(replica, at, q, partner)) ask_all(replica, at, q);
             dkv_replica_set_timer(replica, &q->r,
                                   at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms));
         }
@@ -220,6 +244,7 @@ static void note_repaired(dkv_replica *replica, const dkv_moment *at, read_reque
         return;
     }
     q->r.progress[i] = err ? FAILED : HAS;
+    if (!err) q->settling.having |= (uint16_t)(1u << i);
     /* The replica has got a newer record meanwhile: the read needs that one. */
     bool must_ask = !err && held != DKV_HELD && !DKV_PLANTED(BELIEVE_OLDER); /* it would not end */
     if (must_ask) dkv_read_ask(replica, at, q, (unsigned)i, true);
@@ -230,6 +255,7 @@ static void read_stored(dkv_replica *replica, const dkv_moment *at, task *t,
                         const dkv_store_event *event) {
     read_request *q = (read_request *)t;
     unsigned i = (unsigned)q->r.own_place;
+    if (q->r.phase == READ_SETTLING) return; /* its record is fixed */
     if (event->kind == DKV_STORE_DURABLE) {
         note_repaired(replica, at, q, q->r.list[i], event->err, q->own_held);
         return;
@@ -270,7 +296,10 @@ static void note_fetched(dkv_replica *replica, const dkv_moment *at, read_reques
 static void read_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
                           const dkv_message *message) {
     read_request *q = (read_request *)t;
-    if (message->kind == DKV_MSG_FETCH_REPLY) {
+    if (q->r.phase == READ_SETTLING) {
+        int i = dkv_replica_place(&q->r, peer);
+        if (i >= 0) dkv_read_settle_answered(replica, at, q, (unsigned)i, message);
+    } else if (message->kind == DKV_MSG_FETCH_REPLY) {
         note_fetched(replica, at, q, peer, message);
     } else if (message->kind == DKV_MSG_APPLY_REPLY) {
         dkv_held held = message->apply_reply.held;
@@ -284,7 +313,9 @@ void dkv_read_peer_changed(dkv_replica *replica, const dkv_moment *at, read_requ
     int i = dkv_replica_place(&q->r, peer);
     bool up = dkv_peers_reach(replica->options.peers, peer) == DKV_REACH_UP;
     bool is_lost = !up && q->r.progress[i] == ASKED;
-    if (q->asked.is_fresh && (is_lost || q->r.progress[i] == CONNECTING)) {
+    if (q->r.phase == READ_SETTLING) {
+        dkv_read_settle_peer_changed(replica, at, q, (unsigned)i);
+    } else if (q->asked.is_fresh && (is_lost || q->r.progress[i] == CONNECTING)) {
         q->r.progress[i] = NOT_ASKED; /* it fails only if it is DOWN */
         proceed(replica, at, q);
     } else if (up && q->r.progress[i] == CONNECTING) {
@@ -316,7 +347,7 @@ static void read_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         }
         return;
     }
-    if (q->waits || (q->asked.is_fresh && !q->asks_again)) {
+    if (q->waits || q->r.phase == READ_SETTLING || (q->asked.is_fresh && !q->asks_again)) {
         q->waits = false;
         proceed(replica, at, q);
         return;

@@ -2,7 +2,7 @@
  *
  * 1. The coordinator asks all replicas: one for its record with the value, the others for their
  *    versions only. At QUORUM, one of three replicas first asks itself and one other, and the third
- *    only after `attempt_ms` or a failure.
+ *    only after `attempt_ms` or a failure, or if step 6 is likely to need it.
  * 2. When as many replicas as the level asks for have answered, the newest record among the answers
  *    is the result.
  * 3. If the replica that sent a value has an older record, the coordinator fetches the newest
@@ -14,6 +14,7 @@
  * 5. Steps 3 and 4 can depend on a single replica. If they take long while a replica is suspected
  *    or slow, a Redis client's read lets a round decide instead. So it does if the value takes
  *    too long without a suspect: nobody suspects a disk that only holds up reads.
+ * 6. The holders of leases must have the record too (read_settle.c).
  *
  * So when a read has returned a value, no later read at these levels returns an older one, even if
  * the outcome of the write was "unknown". (This is the write-back of Attiya, Bar-Noy, Dolev,
@@ -23,10 +24,7 @@
 #include "base/err.h"
 #include "coordinator/read/internal.h"
 #include "coordinator/request/internal.h"
-#include "coordinator/round/internal.h"
-#include "heal/arrivals.h"
 #include "heal/horizon.h"
-#include "heal/pledge.h"
 #include "store/pages.h"
 
 #define SMALL_BYTES (64u << 10) /* the size of such a record does not explain a long wait */
@@ -67,46 +65,11 @@ static void fetch_value(dkv_replica *replica, const dkv_moment *at, read_request
     }
 }
 
-static void repair_one(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
-                       const dkv_message *apply) {
-    q->r.progress[i] = FAILED;
-    q->repaired |= (uint16_t)(1u << i);
-    if (dkv_replica_is_own(&q->r, i)) {
-        dkv_store_applied applied;
-        dkv_verdict verdict;
-        int err = dkv_horizon_apply(replica, &apply->apply, apply->late, q->r.task.id, &verdict,
-                                    &applied);
-        if (err == DKV_LACKS_PAGES && dkv_pledge(replica, apply)) {
-            q->r.progress[i] = HAS;
-        } else if (err == DKV_LACKS_PAGES) { /* the answer comes like that of a peer */
-            err = dkv_arrivals_hold(replica, at, 0, q->r.list[i], apply, dkv_serve_held);
-        } else if (!err) {
-            q->own_held = applied.held;
-        }
-        if (err || !dkv_verdict_takes(verdict)) return;
-    } else if (!dkv_peers_send(replica->options.peers, at, q->r.list[i], apply)) {
-        return;
-    }
-    q->repairs_in_flight[i]++;
-    q->r.progress[i] = REPAIRING;
-}
-
 /* Sends the newest record to all replicas that have answered without it. */
 static void repair_replicas(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     unsigned lacking = DKV_SET(HAS_OLDER) | DKV_SET(HAS_NONE) | DKV_SET(NOT_IN_SYNC);
-    dkv_message apply = {.kind = DKV_MSG_APPLY, .id = q->r.task.id};
-    apply.apply = (dkv_record){.database = DKV_PLANTED(REPAIR_IN_DATABASE_0) ? 0 : q->r.database,
-                               .key = q->r.key,
-                               .value = dkv_buf_slice(&q->value),
-                               .version = q->version,
-                               .kind = q->kind,
-                               .type = DKV_PLANTED(REPAIR_WITHOUT_TYPE) ? 0 : q->type,
-                               .expires_ms = q->expires_ms};
-    apply.is_awaited = dkv_record_names_pages(&apply.apply) ||
-                       dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS);
-    if (replica->options.trust->closed) apply.late = DKV_LATE_UNSURE;
     for (unsigned i = 0; i < q->r.n; i++) {
-        if (DKV_SET(q->r.progress[i]) & lacking) repair_one(replica, at, q, i, &apply);
+        if (DKV_SET(q->r.progress[i]) & lacking) dkv_read_repair(replica, at, q, i);
     }
     /* A full own store refuses at once. Then a replica that was spared must make up the level. */
     for (unsigned i = 0; dkv_replica_count(&q->r, DKV_SET(FAILED)) && i < q->r.n; i++) {
@@ -138,7 +101,7 @@ static void bring_up_to_date(dkv_replica *replica, const dkv_moment *at, read_re
     }
     if (!dkv_replica_reaches(&q->r, DKV_SET(HAS))) repair_replicas(replica, at, q);
     if (dkv_replica_reaches(&q->r, DKV_SET(HAS))) {
-        dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE);
+        dkv_read_settle(replica, at, q);
     } else if (!dkv_replica_reaches(&q->r, DKV_SET(HAS) | DKV_SET(REPAIRING) | PENDING)) {
         end_unrepaired(replica, at, q);
     }

@@ -1,4 +1,5 @@
-/* The steps of a get, at any level: asking a replica, noting its answer, and replying. */
+/* The steps of a get, at any level: asking a replica, noting its answer, repairing it, and
+ * replying. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -7,12 +8,17 @@
 #include "coordinator/edit/edit.h"
 #include "coordinator/edit/steps.h"
 #include "coordinator/lease/leases.h"
+#include "coordinator/lease/settled.h"
 #include "coordinator/outcome/retry.h"
 #include "coordinator/read/internal.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
+#include "coordinator/round/internal.h"
+#include "heal/arrivals.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
+#include "heal/pledge.h"
+#include "store/pages.h"
 
 #define ASK_AGAIN_MS 10u
 
@@ -196,10 +202,16 @@ static bool decide_life(dkv_replica *replica, const dkv_moment *at, read_request
     return !q->waits;
 }
 
+/* A read at QUORUM or ALL has settled its record. Returns false if it must not return it. */
+static bool note_returned(dkv_replica *replica, const read_request *q) {
+    if (q->r.own_place >= 0 && !dkv_shown_return(replica, q->r.hash, q->version)) return false;
+    if (!dkv_read_has_found_lock(q)) dkv_settled_add(replica, q->r.hash.token, q->version);
+    return true;
+}
+
 void dkv_read_conclude(dkv_replica *replica, const dkv_moment *at, read_request *q, int err) {
     if (!check_membership(replica, at, q) || !decide_life(replica, at, q)) return;
-    if (dkv_read_asks_many(q) && q->r.own_place >= 0 &&
-        !dkv_shown_return(replica, q->r.hash, q->version)) {
+    if (dkv_read_asks_many(q) && !note_returned(replica, q)) {
         dkv_read_let_decide(replica, at, q);
     } else if (dkv_read_has_found_value(q)) {
         reply_value(replica, at, q, dkv_buf_slice(&q->value));
@@ -268,6 +280,7 @@ static void note_newest(read_request *q, unsigned i, const dkv_fetched *answer) 
         if (DKV_SET(q->r.progress[j]) & had) q->r.progress[j] = HAS_OLDER;
     }
     q->has_value = q->has_expired = false;
+    q->settling.having = 0;
     q->len_bytes = answer->len_bytes;
     q->source = (uint8_t)i;
     q->version = answer->record.version;
@@ -318,6 +331,7 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
     q->in_sync_answered |= answer->in_sync;
     if (newer > 0) note_newest(q, i, answer);
     if (newer > 0) q->is_doubtful = doubts;
+    if (newer >= 0) q->settling.having |= (uint16_t)(1u << i);
     bool is_same = newer > 0 || (newer == 0 && answer->record.kind == q->kind);
     if (is_same && !answer->version_only) {
         q->expires_ms = answer->record.expires_ms;
@@ -415,4 +429,45 @@ bool dkv_read_ask_again(dkv_replica *replica, const dkv_moment *at, read_request
     q->asks_again = true;
     dkv_replica_set_timer(replica, &q->r, at->now_ns + dkv_ns_of_ms(ASK_AGAIN_MS));
     return true;
+}
+
+/* ---- read repair ---- */
+
+static dkv_message repair_of(const dkv_replica *replica, const read_request *q) {
+    dkv_message apply = {.kind = DKV_MSG_APPLY, .id = q->r.task.id};
+    apply.apply = (dkv_record){.database = DKV_PLANTED(REPAIR_IN_DATABASE_0) ? 0 : q->r.database,
+                               .key = q->r.key,
+                               .value = dkv_buf_slice(&q->value),
+                               .version = q->version,
+                               .kind = q->kind,
+                               .type = DKV_PLANTED(REPAIR_WITHOUT_TYPE) ? 0 : q->type,
+                               .expires_ms = q->expires_ms};
+    apply.is_awaited = dkv_record_names_pages(&apply.apply) ||
+                       dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS);
+    if (replica->options.trust->closed) apply.late = DKV_LATE_UNSURE;
+    return apply;
+}
+
+void dkv_read_repair(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i) {
+    dkv_message apply = repair_of(replica, q);
+    q->r.progress[i] = FAILED;
+    q->repaired |= (uint16_t)(1u << i);
+    if (dkv_replica_is_own(&q->r, i)) {
+        dkv_store_applied applied;
+        dkv_verdict verdict;
+        int err =
+            dkv_horizon_apply(replica, &apply.apply, apply.late, q->r.task.id, &verdict, &applied);
+        if (err == DKV_LACKS_PAGES && dkv_pledge(replica, &apply)) {
+            q->r.progress[i] = HAS;
+        } else if (err == DKV_LACKS_PAGES) { /* the answer comes like that of a peer */
+            err = dkv_arrivals_hold(replica, at, 0, q->r.list[i], &apply, dkv_serve_held);
+        } else if (!err) {
+            q->own_held = applied.held;
+        }
+        if (err || !dkv_verdict_takes(verdict)) return;
+    } else if (!dkv_peers_send(replica->options.peers, at, q->r.list[i], &apply)) {
+        return;
+    }
+    q->repairs_in_flight[i]++;
+    q->r.progress[i] = REPAIRING;
 }

@@ -25,7 +25,7 @@ struct dkv_bundle {
     bool is_home;                    /* this node, see meeting.h */
     uint64_t first_end_ms;           /* of its values without a lock; 0: none expires */
     uint64_t runs[DKV_REPLICAS_MAX]; /* of the peers when it was sent, by place */
-    unsigned n_vouches;              /* of the peers */
+    unsigned vouches;                /* mask of the peers' places */
     int64_t sent_ns;
     int64_t in_time_ns; /* for the second answer; 0: the first one has not come */
     int64_t looks_ns;   /* when it means to look at that again */
@@ -192,6 +192,19 @@ static unsigned count_takers(const dkv_replica *replica, const dkv_bundle *b) {
     return n;
 }
 
+/* Rule 17 of leases.h. The reads go alone instead of waiting here. */
+static bool settle_reads(dkv_replica *replica, const dkv_moment *at, const dkv_bundle *b) {
+    request read = b->r;
+    dkv_bundle_item item;
+    for (dkv_slice items = dkv_buf_slice(&b->items); dkv_bundle_items_next(&items, &item);) {
+        if (dkv_bundle_item_writes(&item)) continue;
+        read.hash = item.hash;
+        if (dkv_grants_holders(replica, at, &read, item.previous) & ~b->vouches) return false;
+        dkv_grants_pass_over(replica, &read, item.previous, b->vouches);
+    }
+    return true;
+}
+
 /* Rules 6 and 7. Even if the bundle fails, the own store gets what a replica has taken. Otherwise
  * an UNLOCK could miss a lock, which a repair would bring back later. */
 static dkv_bundle_fate conclude(dkv_replica *replica, const dkv_moment *at, const dkv_bundle *b) {
@@ -205,9 +218,13 @@ static dkv_bundle_fate conclude(dkv_replica *replica, const dkv_moment *at, cons
     dkv_store_let_wait(replica->options.store, false);
     if (err || (n_takers < 2 && !DKV_PLANTED(BUNDLE_OF_TWO))) return DKV_BUNDLE_FAILED;
     bool vouches = own.has_reads && own.has_voted && own.is_durable;
-    if (b->n_vouches + vouches < 2) return DKV_BUNDLE_WRITTEN;
+    int n_vouches = __builtin_popcount(b->vouches);
+    if (n_vouches + vouches < 2) return DKV_BUNDLE_WRITTEN;
+    bool all_have = n_vouches == 2 && own.has_reads;
+    if (!all_have && !DKV_PLANTED(SHOW_IN_BUNDLE) && !settle_reads(replica, at, b))
+        return DKV_BUNDLE_WRITTEN;
     bool is_same = (own.has_bases && own.has_reads) || DKV_PLANTED(BUNDLE_UNCHECKED);
-    bool is_atomic = b->n_vouches == 2 && is_same && lives(replica, at, b->first_end_ms);
+    bool is_atomic = n_vouches == 2 && is_same && lives(replica, at, b->first_end_ms);
     return is_atomic ? DKV_BUNDLE_ATOMIC : DKV_BUNDLE_READ;
 }
 
@@ -272,7 +289,7 @@ static void bundle_answered(dkv_replica *replica, const dkv_moment *at, task *t,
     int err = message->apply_reply.err;
     bool is_taken = !err && (!message->apply_reply.not_in_sync || DKV_PLANTED(OFFER_OUT_OF_SYNC));
     b->r.progress[i] = is_taken ? HAS : err == DKV_OFFER_DECLINED ? HAS_NONE : FAILED;
-    b->n_vouches += is_taken && message->apply_reply.held == DKV_HELD;
+    if (is_taken && message->apply_reply.held == DKV_HELD) b->vouches |= 1u << i;
     excuse_stall(at, b);
     if (!b->in_time_ns) b->in_time_ns = dkv_grants_in_time_until(at, b->sent_ns);
     /* A quick read says nothing about the disk. */

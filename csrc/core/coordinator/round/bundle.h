@@ -17,7 +17,8 @@
  *    It answers when the records of all keys are durable.
  * 6. The own store gets the records at the end, if a replica has taken them in its present run
  *    (offer.h, rule 3). They count only if both others have. So no lease can be broken, and the
- *    own sync may wait. The reads count if two of the three replicas vouch for them.
+ *    own sync may wait. The reads count if two of the three replicas vouch for them, and no
+ *    holder of leases may lack their records (leases.h, rule 17).
  * 7. If both others vouch, and the own store still has the same versions at the end, the bundle is
  *    *atomic*. When the second replica took it, a majority had all its records, and a majority had
  *    nothing newer. So all keys had these states at that moment.

@@ -51,6 +51,7 @@ typedef struct dkv_round {
     dkv_buf pages;         /* the new ones of the record that was sent, see bases.h */
     int64_t sends_base_ns; /* not again before this time */
     int64_t closed_ns;     /* while runs lack pages: updates that join later get the next round */
+    int64_t held_ns;       /* since then it waits for holders of leases (holders.c); 0: never */
     offer_phase offer;
     bool has_offered;    /* so it makes no further offer */
     uint16_t declined;   /* mask of places: still ASKED, but has declined the offer */
@@ -92,6 +93,21 @@ void dkv_round_hurry_own_read(dkv_replica *replica, const dkv_moment *at, dkv_ro
 /* Whether it need not wait at all. */
 bool dkv_round_awaits_only_suspects(const dkv_replica *replica, const dkv_moment *at,
                                     const dkv_round *round);
+
+/* ---- holders.c ---- */
+
+typedef enum dkv_round_wait {
+    DKV_ROUND_GOES_ON,
+    DKV_ROUND_WAITS,      /* for an answer, or the end of a lease; its timer is set */
+    DKV_ROUND_ASKS_AGAIN, /* a holder has answered, and may have got the record since */
+} dkv_round_wait;
+
+/* A majority has voted for the newest record, and the round changes nothing. */
+dkv_round_wait dkv_round_await_holders(dkv_replica *replica, const dkv_moment *at,
+                                       dkv_round *round);
+
+/* The round has waited for the holders, and answers with the record of this version. */
+void dkv_round_note_settled(dkv_replica *replica, const dkv_round *round, dkv_version version);
 
 /* ---- run.c ---- */
 

@@ -34,7 +34,7 @@
  *    replicas if the first answers do not show such a majority. If there is none, or a replica
  *    stays silent, the round sends the same record again with its own ballot. So after a failure
  *    the version of a key can change although its value does not, and then a write with
- *    DKV_IF_VERSION fails.
+ *    DKV_IF_VERSION fails. The holders of leases must have the record too (holders.c).
  *
  * What an update does to the value is the matter of edit.c and steps.c. Replicas get only the
  * result. An update that finds the lock of a transaction leaves its round, and waits (blocked.c).
@@ -52,7 +52,7 @@
  *   new -> PAUSES     dkv_update_begin: it will make an offer, which other updates can still join
  *                     ask_all: a bundle in flight writes the key (bundle.h)
  *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, votes
- *                     may be in flight (rule e), or the record has just expired
+ *                     may be in flight or a holder lags (rule e), or the record has just expired
  *   PAUSES -> ASKS    round_due; it also asks again if replicas do not answer, see keeps_ballot
  *   ASKS -> end       end_unchanged: nothing changes
  *   ASKS -> WRITES    run: the record was sent
@@ -72,6 +72,7 @@
 #include "coordinator/edit/ended.h"
 #include "coordinator/edit/internal.h"
 #include "coordinator/lease/leases.h"
+#include "coordinator/lease/settled.h"
 #include "coordinator/outcome/internal.h"
 #include "coordinator/request/internal.h"
 #include "coordinator/request/restart.h"
@@ -337,6 +338,10 @@ static void hurry_if_shared(dkv_replica *replica, const dkv_moment *at, dkv_roun
 }
 
 static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    if (round->r.awaits_holders) { /* it sets this timer again if it still does */
+        round->r.awaits_holders = false;
+        dkv_replica_set_timer(replica, &round->r, round->asked_ns + dkv_ns_of_ms(ANSWER_MS));
+    }
     if (round->lacks_memory) {
         refuse_all(replica, at, round, DKV_ERR_BUSY, TOO_MANY_VALUES);
         return;
@@ -492,6 +497,22 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
     round_free(replica, round);
 }
 
+/* A majority has voted for the newest record, and nothing changes. */
+static void end_if_settled(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                           const dkv_edit *now) {
+    dkv_version newest = round->proposer.accepted;
+    dkv_round_wait wait = dkv_round_await_holders(replica, at, round);
+    if (wait != DKV_ROUND_GOES_ON && DKV_PLANTED(RENEW_FOR_HOLDER)) {
+        round->r.awaits_holders = false;
+        write_record(replica, at, round, now);
+    } else if (wait == DKV_ROUND_GOES_ON && dkv_shown_return(replica, round->r.hash, newest)) {
+        dkv_round_note_settled(replica, round, newest);
+        end_unchanged(replica, at, round);
+    } else if (wait != DKV_ROUND_WAITS) {
+        pause(replica, at, round, false); /* a holder lags, or the own store has a newer record */
+    }
+}
+
 /* Whether a replica that may have a newer write of level ONE is about to answer. The record that
  * the round sends again would replace that write. Only level ALL waits for slow peers. */
 static bool expects_weak_write(const dkv_round *round) {
@@ -635,11 +656,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
             consider_promises(replica, at, round);
         }
     } else if (!must_write && dkv_round_is_chosen(round, 0)) {
-        if (dkv_shown_return(replica, round->r.hash, newest)) {
-            end_unchanged(replica, at, round);
-        } else {
-            pause(replica, at, round, false); /* the own store has a newer record by now */
-        }
+        end_if_settled(replica, at, round, &now);
     } else if (must_write || !await_votes(replica, at, round)) {
         if (!await_base(replica, at, round, &now)) write_record(replica, at, round, &now);
     }
@@ -680,7 +697,8 @@ static void measure_offer(dkv_replica *replica, const dkv_moment *at, const dkv_
 /* Whether the update, which has reached its level, waits for further replicas (leases.h). */
 static bool is_held_up(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
                        write_request *w) {
-    if (!w->update->has_changed && !w->asked.awaits_all) return false;
+    bool shows = dkv_settled_is_required(replica) && !DKV_PLANTED(SHOW_IN_ROUND); /* rule 17 */
+    if (!w->update->has_changed && !w->asked.awaits_all && !shows) return false;
     request seen = round->r;
     if (dkv_round_only_syncs(round)) seen.progress[seen.own_place] = HAS; /* offer.h, rule 7 */
     if (round->skips_own && w->asked.peer.awaits_briefly &&
@@ -728,9 +746,12 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
         next = w->update->next;
         bool may_reach = dkv_round_reaches_level(&round->r, w, CONFIRMED | DKV_SET(ASKED));
         if (!dkv_round_reaches_level(&round->r, w, CONFIRMED) && may_reach) continue;
-        if (may_reach && is_held_up(replica, at, round, w)) continue;
+        bool has_result = may_reach || w->update->err;
+        bool awaits = dkv_settled_is_required(replica) ? has_result : may_reach;
+        if (awaits && is_held_up(replica, at, round, w)) continue;
         dkv_round_take_out(w);
-        if (may_reach || w->update->err) {
+        if (has_result) {
+            dkv_round_note_settled(replica, round, round->proposer.ballot);
             dkv_round_answer_result(replica, at, w, round);
         } else {
             dkv_round_answer(
@@ -832,8 +853,9 @@ void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request 
     dkv_round_answer(
         replica, at, w, round, DKV_ERR_DEADLINE,
         has_voted ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED,
-        is_held     ? "the deadline passed while a replica without the write held a lease: its "
-                      "outcome is unknown; read the key"
+        is_held && has_voted
+            ? "the deadline passed while a replica without the write held a lease: its "
+              "outcome is unknown; read the key"
         : has_voted ? "the deadline passed before a majority of the replicas had voted for the "
                       "write: its outcome is unknown; read the key"
                     : "the deadline passed before a majority of the replicas could decide; nothing "
@@ -896,6 +918,10 @@ static bool keeps_ballot(const dkv_moment *at, const dkv_round *round) {
 static void round_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     dkv_round *round = (dkv_round *)t;
     request *r = &round->r;
+    if (r->awaits_holders) {
+        consider_promises(replica, at, round);
+        return;
+    }
     if (r->phase != ROUND_WRITES) {
         bool lacks_own = r->phase == ROUND_ASKS && r->progress[r->own_place] == ASKED;
         if (lacks_own) dkv_replica_note_disk_stall(replica, at);
