@@ -300,6 +300,7 @@ PLANTS = {
     "PUBLISH_BEFORE_MARK": aimed("WRONG_EVENTS", "notification_drills", 1802, "lacks messages"),
     "AWAIT_LATE_MEMBER": aimed("HELD_UP", "notification_drills", 57, "its event waits"),
     "HIT_WITHOUT_LEASE": aimed("STALE_READ", "sets", 15),
+    "SHOW_PAST_HOLDER": aimed("READ_ORDER", "sets", 15),
     "DELETE_IN_LEASE": aimed("STALE_READ", "sets", 15),
     "LOCK_IN_LEASE": aimed("STALE_READ", "sets", 48),
     "ALONE_BY_SUSPICION": aimed("STALE_READ", "sets", 15),
