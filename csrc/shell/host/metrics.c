@@ -143,7 +143,7 @@ const dkv_metric dkv_metrics[] = {
      "gets of missing, deleted or expired keys that needed only one replica",
      OF(node.misses_alone)},
     {"leases_revoked", DKV_METRIC_COUNTER, "leases",
-     "leases revoked because their holder delayed a write", OF(node.leases_revoked)},
+     "leases revoked because their holder delayed a request", OF(node.leases_revoked)},
     {"transactions", DKV_METRIC_COUNTER, "requests", "transactions reported as applied",
      OF(node.transactions)},
     {"transaction_conflicts", DKV_METRIC_COUNTER, "requests",
