@@ -501,6 +501,7 @@ pytestmark = pytest.mark.release
         ("IGNORE_BALLOT", "test_suspicion", "a_refusal_teaches_the_time"),
         ("GIVE_UP_EARLY", "test_suspicion", "the_reply_of_a_suspect_still_counts"),
         ("CONFIRM_IN_DOUBT", "test_suspicion", "an_early_doubt_confirms_no_notice"),
+        ("IGNORE_LATE_LOCK", "test_suspicion", "a_lock_that_comes_late_goes_at_once"),
         ("AWAIT_DEAD_LOCK", "test_suspicion", "the_locks_of_a_silent_node_go_soon"),
         ("KEEP_SLOW_HOME", "test_suspicion", "a_node_learns_that_its_links_are_slow"),
         ("IGNORE_JITTER", "test_suspicion", "a_busy_node_among_busy_ones_is_not_slow"),

@@ -362,6 +362,20 @@ static void a_read_leaves_a_disk_that_nobody_suspects(void) {
     }
 }
 
+/* The LOCK waits in a broken link until its transaction has finished in another attempt. */
+static void a_lock_that_comes_late_goes_at_once(void) {
+    int outsider = begin_with_outsider();
+    cut(outsider, H);
+    const answer *a = await(as_redis(outsider, DKV_OP_TRANSACTION, "INCR x"));
+    advance(50);
+    go_on();
+    advance(10);
+    const answer *next = as_redis(H, DKV_OP_COMMAND, "INCR x");
+    flow();
+    CHECK(next->times && number(next) == number(a) + 1);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(requests_leave_a_replica_that_reaches_no_other),
     CHECK_TEST(a_read_leaves_a_disk_that_nobody_suspects),
@@ -369,6 +383,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_reply_of_a_suspect_still_counts),
     CHECK_TEST(an_early_doubt_confirms_no_notice),
     CHECK_TEST(the_locks_of_a_silent_node_go_soon),
+    CHECK_TEST(a_lock_that_comes_late_goes_at_once),
     CHECK_TEST(suspicion_refuses_nothing),
     CHECK_TEST(a_put_is_not_forwarded_to_a_suspect),
     CHECK_TEST(an_ordinary_write_just_before_hides_nothing),

@@ -354,6 +354,7 @@
     X(IGNORE_BALLOT)        /* the next ticket ignores the ballot of a refusal */                  \
     X(GIVE_UP_EARLY)        /* an early doubt that remains ends its request */                     \
     X(CONFIRM_IN_DOUBT)     /* notices are confirmed during an early doubt */                      \
+    X(IGNORE_LATE_LOCK)     /* a lock stays that arrives after its attempt has ended */            \
     X(AWAIT_DEAD_LOCK)      /* the lock of a failed node gets the full patience */                 \
     X(MEET_AT_JOB)          /* transactions meet at their lowest key, hot or not */                \
     X(MEET_APART)           /* transactions meet at their own hot keys only */                     \

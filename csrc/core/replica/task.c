@@ -25,6 +25,15 @@ int dkv_replica_task_renew(dkv_replica *replica, task *t) {
     return DKV_OK;
 }
 
+void dkv_replica_task_pass_id(dkv_replica *replica, task *from, task *to) {
+    dkv_map_remove(&replica->tasks, from->id);
+    int err = dkv_map_set(&replica->tasks, from->id, to);
+    assert(!err && "an entry was just removed");
+    (void)err;
+    to->id = from->id;
+    from->id = 0;
+}
+
 int dkv_replica_task_set_timer(dkv_replica *replica, task *t, int64_t due_ns) {
     return dkv_timers_set(&replica->timers, &t->timer, due_ns);
 }

@@ -39,6 +39,10 @@ int dkv_replica_task_add(dkv_replica *replica, task *t, const dkv_task_kind *kin
  * returns NO_MEMORY, nothing has changed. */
 int dkv_replica_task_renew(dkv_replica *replica, task *t);
 
+/* Moves the id of `from` to the new task `to`, which gets the answers to its messages from now on.
+ * `from` is left without an id. */
+void dkv_replica_task_pass_id(dkv_replica *replica, task *from, task *to);
+
 /* Sets the timer of a task that has a kind. INT64_MAX: never. NO_MEMORY. */
 int dkv_replica_task_set_timer(dkv_replica *replica, task *t, int64_t due_ns);
 
