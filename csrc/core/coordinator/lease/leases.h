@@ -53,18 +53,18 @@
  * A *query* is linearizable (query.c), so it must also see what any other read has returned:
  * 17. What holds for confirming a write also holds for showing it. Rules 7, 9, 10, 12 and 13 apply
  *     to the record that a get at QUORUM returns, that a bundle reads, or on which an update
- * without a change depends. A holder needs it only in memory. One that still lacks it after
+ *     without a change depends. A holder needs it only in memory. One that still lacks it after
  *     DKV_REVOKE_MS loses its lease. A record that has passed these rules with the votes of a
  *     majority is *settled*.
  * 18. A holder answers a query alone if it has no record of the key, or knows that its newest one
- * is settled (settled.h). It does if it has returned the record, has confirmed it in a round, or
- *     the horizon has passed it. Confirming an ordinary write is not enough: if that reply is lost,
- *     the write may be repeated unless a majority has shown it to a reader (outcome/shown.h).
+ *     is settled (settled.h). It does if it has returned the record, has confirmed it in a round,
+ *     or the horizon has passed it. Confirming an ordinary write is not enough: if that reply is
+ *     lost, the write may be repeated unless a majority has shown it to a reader (outcome/shown.h).
  *     A tracked query asks a majority, because reports of newer records may have passed already.
  * 19. A reader that knows no grants takes all replicas for holders. If one of them is late, it lets
  *     a replica settle the record, and the next one if that is silent (read/read_settle.c).
- * 20. Rule 18 needs feature level 7, because earlier releases ignore rule 17. A node follows rule
- * 17 as soon as it has promised that level: a holder may learn of the level first.
+ * 20. Rule 18 needs feature level 7, because earlier releases ignore rule 17. A node follows
+ *     rule 17 as soon as it has promised that level: a holder may learn of the level first.
  *
  * Invariant: while a node may answer alone, it has every confirmed write and every settled record
  * of the share, or a newer record. So a query under rule 18 misses nothing that a client has seen,

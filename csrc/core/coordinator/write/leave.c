@@ -9,8 +9,8 @@
  * d. All others stay. So do long requests and later tries, because the work itself may be what
  *    silences a node.
  * e. A LOCK that was left may still run, when a broken link comes back. Its attempt is over by
- * then, and requests at a node that has noticed no failure would wait a second for that lock. So
- * this node listens for the reply until the step's deadline, and then resolves the attempt. */
+ *    then, and requests at a node that has noticed no failure would wait a second for that lock. So
+ *    this node listens for the reply until the step's deadline, and then resolves the attempt. */
 #include <stdlib.h>
 #include <string.h>
 
