@@ -706,7 +706,8 @@ class Client(AsyncAdmin, AsyncCollections):
     @contextlib.asynccontextmanager
     async def snapshot(self, *, timeout: Seconds | None = None) -> AsyncIterator["Snapshot"]:
         """The keys as they are now, for `async with`; see `dkv.Client.snapshot`."""
-        taken = await in_thread(functools.partial(self._client.snapshot, timeout=timeout))
+        take = functools.partial(self._client.snapshot, timeout=timeout)
+        taken = await in_thread(take, lambda unused: unused._keeper.stop())
         try:
             yield Snapshot(taken)
         finally:

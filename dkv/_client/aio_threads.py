@@ -38,9 +38,14 @@ def event_loop() -> asyncio.AbstractEventLoop:
         raise
 
 
-async def in_thread(function: Callable[[], Result]) -> Result:
+async def in_thread(
+    function: Callable[[], Result], discard: Callable[[Result], object] = id
+) -> Result:
     """With `asyncio.to_thread`, a call would wait behind others, however short its timeout is, and
-    the process could not exit before a cancelled call has ended."""
+    the process could not exit before a cancelled call has ended.
+
+    After a cancellation, `discard` gets the result. It must not block.
+    """
     result: futures.Future[Result] = futures.Future()
 
     def work() -> None:
@@ -50,9 +55,17 @@ async def in_thread(function: Callable[[], Result]) -> Result:
             except BaseException as error:
                 result.set_exception(error)
 
+    def abandon(done: "futures.Future[Result]") -> None:
+        if not done.cancelled() and done.exception() is None:
+            discard(done.result())
+
     awaited = asyncio.wrap_future(result, loop=event_loop())
     threading.Thread(target=work, name="dkv", daemon=True).start()
-    return await awaited
+    try:
+        return await awaited
+    except asyncio.CancelledError:
+        result.add_done_callback(abandon)
+        raise
 
 
 def _page_of(items: Iterator[Any]) -> list[Any]:

@@ -421,6 +421,28 @@ def test_the_next_call_works_after_a_cancellation(cluster, kind_of_client, call,
     cancel_everywhere(cluster, cancellation, call, lambda db, _: call(db, new_tag()))
 
 
+def test_a_cancelled_task_leaves_no_snapshot_open_while_its_error_is_kept(cluster):
+    async def take(db):
+        try:
+            async with db.snapshot():
+                pass
+        except asyncio.CancelledError as error:
+            return error
+
+    async def work():
+        async with dkv.aio.connect(cluster, **OPTIONS) as db:
+            kept = []
+            for _ in range(6):  # more than can be open
+                task = asyncio.create_task(take(db))
+                await asyncio.sleep(0)
+                task.cancel()
+                kept.append(await task)
+                await snapshots(db, new_tag())
+            assert all(kept)
+
+    asyncio.run(work())
+
+
 @pytest.mark.parametrize("cancellation", CANCELLATIONS)
 def test_a_lock_is_free_when_its_cancelled_task_has_ended(cluster, kind_of_client, cancellation):
     """Whether the task was waiting for the lock, taking it, holding it or releasing it."""
