@@ -116,6 +116,13 @@ static bool expects_room(const dkv_coordinator *self, const dkv_moment *at, cons
     return w->r.level != DKV_LEVEL_ALL || at->now_ns < self->deletes_until_ns;
 }
 
+/* When a pause of the write's wait for room ends; 0: there is no time for it. */
+static int64_t end_of_pause(const dkv_moment *at, const write_request *w, uint32_t pause_ms) {
+    int64_t next_ns = at->now_ns + dkv_ns_of_ms(pause_ms);
+    bool is_late = next_ns >= w->begun_ns + dkv_ns_of_ms(DKV_ROOM_WAIT_MS);
+    return is_late || next_ns >= w->r.deadline_ns ? 0 : next_ns;
+}
+
 /* Rule 4 of model/use.h. A round needs the own store. */
 int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const write_request *w) {
     dkv_coordinator *self = replica->coordinator;
@@ -129,9 +136,7 @@ int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const 
         return 0;
     }
     if (!dkv_err_is_full(w->replica_err) || !expects_room(self, at, w, use)) return 0;
-    int64_t next_ns = at->now_ns + dkv_ns_of_ms(ROOM_POLL_MS);
-    bool is_late = next_ns >= w->begun_ns + dkv_ns_of_ms(DKV_ROOM_WAIT_MS);
-    return is_late || next_ns >= w->r.deadline_ns ? 0 : next_ns;
+    return end_of_pause(at, w, ROOM_POLL_MS);
 }
 
 /* Rule 4 of model/use.h. A burst of deletions can use up a peer's room before this node hears of
@@ -143,9 +148,8 @@ bool dkv_write_asks_again(dkv_replica *replica, const dkv_moment *at, write_requ
     request without = w->r;
     without.progress[i] = FAILED;
     if (dkv_replica_reaches(&without, CONFIRMED | DKV_SET(ASKED))) return false;
-    int64_t next_ns = at->now_ns + dkv_ns_of_ms(RESEND_MS);
-    bool is_late = next_ns >= w->begun_ns + dkv_ns_of_ms(DKV_ROOM_WAIT_MS);
-    if (is_late || next_ns >= w->r.deadline_ns || DKV_PLANTED(SEND_DELETION_ONCE)) return false;
+    int64_t next_ns = end_of_pause(at, w, RESEND_MS);
+    if (!next_ns || DKV_PLANTED(SEND_DELETION_ONCE)) return false;
     w->crowded |= (uint16_t)(1u << i);
     dkv_replica_set_timer(replica, &w->r, next_ns);
     return true;
