@@ -27,6 +27,12 @@ def filled(directory, nodes, disks, values, **options):
         yield cluster, client
 
 
+def test_the_status_counts_the_end_of_a_burst(tmp_path):
+    with filled(tmp_path, 3, 3, 200) as (_, client):
+        for node in client.status().values():
+            assert node.log_bytes <= node.disk_used_bytes < node.log_bytes + (2 << 20)
+
+
 def test_a_removal_that_cannot_fit_is_refused_everywhere(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     with filled(tmp_path, 5, 3, 1) as (cluster, client):
@@ -195,9 +201,7 @@ def test_nodes_on_one_disk_need_room_for_each_other(tmp_path):
 
 @pytest.mark.slow
 def test_a_dead_node_can_be_removed_or_replaced(tmp_path):
-    with filled(tmp_path, 4, 3, 285) as (cluster, client):
-        for i in range(285, 295):  # after a burst, a node's last measurement of its disk lags
-            client.put(f"file:{i}", bytes(50_000))
+    with filled(tmp_path, 4, 3, 295) as (cluster, client):
         with pytest.raises(dkv.NoSpaceError):
             cluster.remove("n4")
         cluster.kill("n4")

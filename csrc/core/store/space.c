@@ -71,6 +71,13 @@ uint64_t dkv_space_limit(const dkv_space *space) {
     return space->used_bytes + (space->free_bytes > kept ? space->free_bytes - kept : 0);
 }
 
+uint64_t dkv_space_used(const dkv_space *space, uint64_t appended) {
+    if (!space->used_bytes) return 0;
+    uint64_t used = space->used_bytes + (appended - space->counted_to);
+    uint64_t limit = dkv_space_limit(space);
+    return used < limit ? used : limit;
+}
+
 void dkv_space_use(dkv_space *space, uint64_t bytes) {
     if (space->free_bytes == UINT64_MAX) return;
     space->free_bytes = space->free_bytes > bytes ? space->free_bytes - bytes : 0;

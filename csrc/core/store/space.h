@@ -100,6 +100,10 @@ void dkv_space_overdraw(dkv_space *space, uint64_t appended);
 /* The `used_bytes` from which new values are refused; 0: unknown. */
 uint64_t dkv_space_limit(const dkv_space *space);
 
+/* The `used_bytes` with what the log has gained since, up to the limit; 0: unknown. The last answer
+ * alone would miss the end of a burst. */
+uint64_t dkv_space_used(const dkv_space *space, uint64_t appended);
+
 /* `bytes` were written to a file that is not part of the log. */
 void dkv_space_use(dkv_space *space, uint64_t bytes);
 

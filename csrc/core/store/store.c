@@ -531,7 +531,7 @@ void dkv_store_stats_get(const dkv_store *store, dkv_store_stats *out) {
         .index_used_bytes = dkv_store_index_used_bytes(store),
         .index_limit_bytes = store->index_max_bytes,
         .index_full = dkv_store_index_is_full(store),
-        .disk_used_bytes = store->space.used_bytes,
+        .disk_used_bytes = dkv_space_used(&store->space, store->append.appended),
         .disk_limit_bytes = dkv_space_limit(&store->space),
         .pages = store->pages.total.count,
         .swept_pages = store->swept_pages,
