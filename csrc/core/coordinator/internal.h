@@ -310,6 +310,10 @@ typedef struct write_request {
     int64_t doubts_ns; /* then it goes into doubt, by rule e there; 0: no time is set */
 } write_request;
 
+static inline bool dkv_write_is_sent(const write_request *w) {
+    return w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
+}
+
 typedef struct read_request {
     request r;
     dkv_request asked; /* whole, like that of a write */

@@ -70,8 +70,7 @@ bool dkv_relay_insists(write_request *w) {
 }
 
 bool dkv_relay_awaits(const write_request *w) {
-    bool is_sent = w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
-    return is_sent && w->r.own_place < 0 && w->r.quotas[0].needs < w->r.quotas[0].n &&
+    return dkv_write_is_sent(w) && w->r.own_place < 0 && w->r.quotas[0].needs < w->r.quotas[0].n &&
            !DKV_PLANTED(RELAY_CONFIRMS);
 }
 

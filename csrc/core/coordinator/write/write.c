@@ -778,10 +778,6 @@ static void note_reply(write_request *w, unsigned i, const dkv_message *message)
                    !message->apply_reply.not_in_sync);
 }
 
-static bool is_sent(const write_request *w) {
-    return w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
-}
-
 static void write_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
                            const dkv_message *message) {
     write_request *w = (write_request *)t;
@@ -800,7 +796,7 @@ static void write_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
         }
     } else if (message->kind == DKV_MSG_APPLY_REPLY && w->r.phase != WRITE_FORWARDED) {
         if (message->apply_reply.not_in_sync) dkv_inquiry_note_unsure(replica, at, w, (unsigned)i);
-        bool has_no_room = message->apply_reply.err == DKV_ERR_NO_SPACE && is_sent(w);
+        bool has_no_room = message->apply_reply.err == DKV_ERR_NO_SPACE && dkv_write_is_sent(w);
         if (has_no_room && dkv_write_asks_again(replica, at, w, (unsigned)i)) return;
         note_reply(w, (unsigned)i, message);
         if (w->r.progress[i] == HAS_NEWER) dkv_inquiry_note_contest(replica, at, w);
@@ -860,10 +856,10 @@ static void write_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         if (dkv_leave_begins_again(replica, at, w)) attempt(replica, at, w);
         return;
     }
-    assert((!is_sent(w) || dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) &&
+    assert((!dkv_write_is_sent(w) || dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) &&
            "invariant 3");
     /* It has waited for a lease, its order or room, or as a relay. */
-    if (is_sent(w) && at->now_ns < w->r.deadline_ns) {
+    if (dkv_write_is_sent(w) && at->now_ns < w->r.deadline_ns) {
         if (w->crowded) send_to_crowded(replica, at, w);
         if (dkv_relay_awaits(w) && !has_more_time && !w->held_ns) dkv_relay_stop_waiting(w);
         await_answers(replica, at, w);
