@@ -47,14 +47,14 @@ async def retry_with_id(world):
     await _count(world, lambda db, id: db.transaction(add, id=id))
 
 
-def _with_lock(world, is_fenced):
+def _with_lock(world, is_fenced, ttl):
     """No confirmed addition may be lost."""
     confirmed = []
 
     def worker():
         db = dkv.connect(write="quorum")
         for _ in range(3):
-            with contextlib.suppress(dkv.Error), db.lock("lock", ttl=2, timeout=30):
+            with contextlib.suppress(dkv.Error), db.lock("lock", ttl=ttl, timeout=90):
                 old = db.get_versioned("total", read="quorum")
                 time.sleep(0.002)
                 db.put("total", int(old.value) + 1, if_version=old.version if is_fenced else None)
@@ -70,12 +70,12 @@ def _with_lock(world, is_fenced):
     assert total >= len(confirmed), f"{len(confirmed)} were confirmed, but the total is {total}"
 
 
-def unfenced_lock(world):
-    _with_lock(world, False)
+def unfenced_lock(world, ttl=None):
+    _with_lock(world, False, ttl)
 
 
 def fenced_lock(world):
-    _with_lock(world, True)
+    _with_lock(world, True, 2)
 
 
 def transfers(world):

@@ -8,11 +8,12 @@ import functools
 import itertools
 import random
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dkv._views.calls import Fault
 
 if TYPE_CHECKING:
+    from dkv.sim._scheduler import Actor
     from dkv.sim.world import World
 
 KINDS = ("kill", "power_cut", "pause", "partition", "cut_off", "lose_answers", "stall")
@@ -28,6 +29,10 @@ DELAY_S = 0.003
 DURATIONS_S = (0.1, 2, 20)
 """A fault draws one of these, and lasts for a random part of it."""
 
+FIRST_STALLS, FIRST_STALLS_S = 3, (2, 20, 120)
+"""The same for the first stalls, which can outlast a lock. Their time does not make a program
+stuck, so without an end to them nothing would."""
+
 SETTLING_S = 10
 """The nodes need so long to notice that the faults are over."""
 
@@ -42,7 +47,7 @@ class Chaos:
         self._gap = draw.choice(GAPS)
         self._due: int | None = None  # the number of requests; None: during a fault
         self._undo: Callable[[], object] = bool
-        self._is_over = False
+        self._is_over, self._stalls = False, 0
         self._end_fault()
         self._scheduler.watchers.append(self._watch)
 
@@ -55,13 +60,21 @@ class Chaos:
     def _watch(self) -> None:
         if self._due is not None and self._scheduler.requests >= self._due:
             self._due = None
-            self._scheduler.later(self._random.uniform(0, DELAY_S), self._begin_fault)
+            delay_s, kind = self._random.uniform(0, DELAY_S), self._random.choice(self._kinds)
+            if kind == "stall":  # at once, so that the reply is old when the actor gets it
+                self._scheduler.later(0, functools.partial(self._stall, self._scheduler.latest()))
+            else:
+                self._scheduler.later(delay_s, functools.partial(self._begin_fault, kind))
 
-    def _begin_fault(self) -> None:
+    def _begin_fault(self, kind: str) -> None:
         if not self._is_over:
-            self._undo = self._strike(self._random.choice(self._kinds))
-            seconds = self._random.uniform(0, self._random.choice(DURATIONS_S))
-            self._scheduler.later(seconds, self._end_fault)
+            self._undo = self._strike(kind)
+            self._end_later(DURATIONS_S)
+
+    def _end_later(self, durations_s: tuple[float, ...]) -> float:
+        seconds = self._random.uniform(0, self._random.choice(durations_s))
+        self._scheduler.later(seconds, self._end_fault)
+        return seconds
 
     def _end_fault(self) -> None:
         undo, self._undo = self._undo, bool
@@ -71,8 +84,6 @@ class Chaos:
     def _strike(self, kind: str) -> Callable[[], object]:
         """Returns what ends the fault. It leaves the program's own faults alone."""
         world, draw = self._world, self._random
-        if kind == "stall":
-            return self._stall()
         running = [node for node in world.ring.nodes if world.state(node) == "running"]
         if not running:
             return bool
@@ -95,13 +106,11 @@ class Chaos:
         elif state == "ended":
             self._world.start(node, wait=False)
 
-    def _stall(self) -> Callable[[], object]:
-        """Stops an actor, as a long garbage collection would."""
-        world, actors = self._world, self._scheduler.actors
-        if not actors:
-            return bool
-        actor: Any = self._random.choice(actors)
-        actor.is_stalled = True
+    def _stall(self, actor: "Actor") -> None:
+        """Stops an actor, as if its process were frozen."""
+        if self._is_over:
+            return
+        world, actor.is_stalled = self._world, True
         clients = ", ".join(f"client {number}" for number in sorted(actor.clients)[:5])
         world._log.add_fault("stall", actor.name + f" ({clients})" * bool(clients), world.time)
 
@@ -109,4 +118,8 @@ class Chaos:
             actor.is_stalled = False
             world._log.end_faults(["stall"], "", world.time)
 
-        return go_on
+        self._undo, self._stalls = go_on, self._stalls + 1
+        if self._stalls <= FIRST_STALLS:
+            self._scheduler.allow(self._end_later(FIRST_STALLS_S))
+        else:
+            self._end_later(DURATIONS_S)

@@ -217,9 +217,9 @@ class Programs:
     def chaos(self) -> None:
         """Begins random faults, which follow from the seed, until `calm`.
 
-        They come one at a time, each just after a random request, and last for up to 20 seconds. A
-        node is killed, loses power, pauses or is cut off; a client is cut off or loses its answers;
-        or a part of the program stalls, as in a long garbage collection.
+        They come one at a time, each just after a random request. For up to 20 seconds, a node is
+        killed, loses power, pauses or is cut off, or a client is cut off or loses its answers. Or
+        the thread that made the request stalls for up to two minutes, and renews no locks.
         """
         self._chaos = self._chaos or Chaos(self._world)
 

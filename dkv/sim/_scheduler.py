@@ -68,6 +68,8 @@ class Actor:
         self.until: Callable[[], object] = bool
         self.deadline_ns: float = 0
         self.is_stalled = False
+        self.serves: Actor | None = None
+        """For one of dkv's own threads, the actor that has started it. They stall together."""
         self.must_unwind = False
         """Its present wait raises `Ended`."""
         self.is_ended = False
@@ -326,7 +328,7 @@ class Scheduler:
                 heapq.heappop(timers)[2]()
             for watcher in self.watchers:
                 watcher()
-            awake = [one for one in self.actors if not one.is_stalled]
+            awake = [one for one in self.actors if not (one.serves or one).is_stalled]
             if ready := [one for one in awake if one.deadline_ns <= now_ns or one.until()]:
                 if self._is_interrupted() and self._running is not self.actors[0]:
                     break
@@ -387,8 +389,10 @@ class Scheduler:
 
     def adopt(self, thread: threading.Thread) -> None:
         """Lets a thread that is about to start run as an actor."""
-        self.check()
+        starter = self.check()
         actor, run = Actor(self, thread, thread.name), thread.run
+        if thread.name.partition(" ")[0] == "dkv":
+            actor.serves = starter.serves or starter
 
         def act() -> None:
             here.actor, actor.cpu_clock = actor, _watchdog.cpu_clock()
@@ -415,6 +419,11 @@ class Scheduler:
         finally:
             self._running = successor
             successor.baton.release()
+
+    def latest(self) -> Actor:
+        """The actor of the program that has run last, or the host if that one has ended."""
+        actor = self._running and (self._running.serves or self._running)
+        return actor if actor and actor in self.actors else self.actors[0]
 
     def is_actor(self, thread: Any) -> bool:
         """Whether the thread is an actor that has not ended."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import gc
 import itertools
 import os
@@ -20,7 +21,7 @@ from interruptions import Sweep
 
 import dkv
 from dkv._client import client_port
-from dkv.sim import explore, exploring
+from dkv.sim import _chaos, _scheduler, explore, exploring
 
 pytestmark = pytest.mark.filterwarnings("ignore:the lock 'lock' has ended")
 
@@ -36,8 +37,10 @@ def test_a_blind_retry_counts_twice_and_its_seed_repeats():
 
 
 @pytest.mark.slow
-def test_a_lock_without_fencing_loses_an_update():
-    (run,) = explore(programs.unfenced_lock, 1000, stop=True, progress=False)
+@pytest.mark.parametrize("ttl", [2, 60, None])
+def test_a_lock_without_fencing_loses_an_update(ttl):
+    program = functools.partial(programs.unfenced_lock, ttl=ttl)
+    (run,) = explore(program, 1000, stop=True, progress=False)
     assert "were confirmed, but the total is" in str(run.error) and run.repeats
 
 
@@ -51,6 +54,23 @@ def test_the_cures_pass(program):
 @pytest.mark.parametrize("program", CURES)
 def test_the_cures_pass_ten_thousand_seeds(program):
     assert explore(program, 10_000) == []
+
+
+def test_waiting_for_a_stalled_task_is_not_being_stuck(monkeypatch):
+    monkeypatch.setattr(_scheduler, "POLLS_MAX", 1000)
+    monkeypatch.setattr(_chaos, "KINDS", ("stall",))
+    monkeypatch.setattr(_chaos, "GAPS", (1,))
+    ends = []
+
+    def program(world):
+        world.chaos()
+        put = world.spawn(dkv.connect().put, "key", "value")
+        while not put.done():
+            time.sleep(0.02)
+        ends.append(world.time)
+
+    assert explore(program, 12) == []
+    assert max(ends) > _scheduler.POLLING_S
 
 
 def test_chaos_has_every_kind_of_fault_and_calm_ends_them():
