@@ -100,6 +100,12 @@ PyObject *dkv_core_world_answer(PyObject *object, PyObject *number) {
     return batch;
 }
 
+PyObject *dkv_core_world_shed(PyObject *object, PyObject *number) {
+    uint64_t n;
+    if (get_op(object, number, &n)) return NULL;
+    return PyBool_FromLong(dkv_world_shed(((world_object *)object)->world, n));
+}
+
 PyObject *dkv_core_world_ended(PyObject *object, PyObject *numbers) {
     PyObject *ended = PyList_New(0), *number, *unused;
     for (Py_ssize_t at = 0; ended && PyDict_Next(numbers, &at, &number, &unused);) {

@@ -698,6 +698,8 @@ static PyMethodDef world_methods[] = {
      "ask($self, client, batch, /)\n--\n\nStarts an encoded request and returns its number."},
     {"answer", dkv_core_world_answer, METH_O,
      "answer($self, op, /)\n--\n\nReturns the encoded reply of an operation that has ended."},
+    {"shed", dkv_core_world_shed, METH_O,
+     "shed($self, op, /)\n--\n\nFrees long values of an operation. False: it is too early."},
     {"ended", dkv_core_world_ended, METH_O,
      "ended($self, ops, /)\n--\n\nReturns the keys of a dict whose operations have ended."},
     {"advance", dkv_core_world_advance, METH_O,

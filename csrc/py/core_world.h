@@ -78,6 +78,7 @@ static inline void append(PyObject **list, PyObject *item) {
 /* core_guests.c: the methods for ordinary clients. core_sim.c has their docstrings. */
 PyObject *dkv_core_world_ask(PyObject *object, PyObject *args);
 PyObject *dkv_core_world_answer(PyObject *object, PyObject *number);
+PyObject *dkv_core_world_shed(PyObject *object, PyObject *number);
 PyObject *dkv_core_world_ended(PyObject *object, PyObject *numbers);
 PyObject *dkv_core_world_advance(PyObject *object, PyObject *end);
 PyObject *dkv_core_world_list_keys(PyObject *object, PyObject *args);

@@ -107,10 +107,13 @@ class GuestSession:
         except errors.Error as error:
             error.outcome = "not applied" if request.has_outcome else None
             raise
-        if lost := (yield number):
-            lost.error.outcome = "unknown" if request.has_outcome else None
-            raise lost.error
-        (reply,) = proto.decode("ReplyBatch", native.answer(number))["replies"]
+        try:
+            if lost := (yield number):
+                lost.error.outcome = "unknown" if request.has_outcome else None
+                raise lost.error
+            (reply,) = proto.decode("ReplyBatch", native.answer(number))["replies"]
+        finally:
+            self.scheduler.release(number)
         body = body_of(reply)
         self.last_seen = max(self.last_seen, version_in(body))
         if "error" not in reply:

@@ -15,6 +15,7 @@ import os
 import random
 import threading
 import weakref
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -35,6 +36,9 @@ calls and results. An hour of polling would take minutes, and gigabytes for its 
 
 CLEANUP_S = 60
 """An actor that must end gets this time for its `finally` blocks."""
+
+SHED_MAX = 8
+"""So many released operations get a turn to free their values, whenever a client has news."""
 
 GLANCES_MAX = 2_000_000
 """A program that reads the clock so often without a wait in between waits for it to move."""
@@ -157,6 +161,7 @@ class Scheduler:
         """For all that needs an order or a hash that repeats."""
         self._choices = random.Random(f"actors {seed}")
         self._timers: list[tuple[int, int, Callable[[], object]]] = []
+        self._released: deque[int] = deque()
         self._running: Actor | None = None
         self._wants_baton = False  # the host does, after Ctrl-C
         self._is_blocked = False
@@ -196,6 +201,18 @@ class Scheduler:
         """Calls a function that does not wait."""
         due_ns = self.now_ns + max(math.ceil(seconds * NS), 1000)
         heapq.heappush(self._timers, (due_ns, next(self.numbers), function))
+
+    # ---- memory ----
+
+    def release(self, number: int) -> None:
+        """No client needs the values of this operation any more. They go when no node does."""
+        self._released.append(number)
+
+    def _shed(self) -> None:
+        """Tries a few of them in turn, because one may wait for a paused node."""
+        for _ in range(min(len(self._released), SHED_MAX)):
+            if not self.native.shed(number := self._released.popleft()):
+                self._released.append(number)
 
     # ---- entering ----
 
@@ -324,6 +341,7 @@ class Scheduler:
             for number in self.native.ended(self.on_end):
                 self._spins = 0
                 self.on_end.pop(number, bool)()
+            self._shed()
             while timers and timers[0][0] <= now_ns:
                 heapq.heappop(timers)[2]()
             for watcher in self.watchers:

@@ -56,6 +56,23 @@ def test_the_cures_pass_ten_thousand_seeds(program):
     assert explore(program, 10_000) == []
 
 
+def test_a_world_lets_go_of_long_values():
+    def program(world):
+        db, values = dkv.connect(write="quorum", read="quorum"), set()
+        db.put("short", b"kept")
+        world.chaos()
+        for i in range(20):
+            values.add(value := bytes([i]) * 2000)
+            with contextlib.suppress(dkv.Error):
+                db.put("long", value)
+                assert db.get("long") in values
+        world.calm()
+        world.run(10)
+        assert {one.value + one.result for one in world.history} == {b"kept", b""}
+
+    assert explore(program, 30) == []
+
+
 def test_waiting_for_a_stalled_task_is_not_being_stuck(monkeypatch):
     monkeypatch.setattr(_scheduler, "POLLS_MAX", 1000)
     monkeypatch.setattr(_chaos, "KINDS", ("stall",))

@@ -18,6 +18,7 @@
 
 #define ORIGIN_SALT 0x71C4E7u /* no node draws the same origin as a client */
 #define RESEND_MS 200u        /* TCP sends a packet again after this time */
+#define KEPT_BYTES 1024u      /* about what the rest of an operation takes */
 
 /* ---- numbers ---- */
 
@@ -397,7 +398,7 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
 
 /* Whether a request or an answer finds its path cut. Then it comes again later. */
 static bool is_held_up(dkv_world *world, uint64_t number, unsigned way) {
-    const dkv_sim_attempt *attempt = attempt_at(world, number);
+    dkv_sim_attempt *attempt = attempt_at(world, number);
     uint32_t client = dkv_sim_op_at(world, attempt->op)->client;
     if (!(dkv_world_client_cuts(world, client, attempt->node) & way)) return false;
     bool waits = dkv_sim_client_waits(world, number);
@@ -409,6 +410,7 @@ static bool is_held_up(dkv_world *world, uint64_t number, unsigned way) {
                            .node = asks ? attempt->node : DKV_TRACE_NOBODY,
                            .id = number};
     if (waits) dkv_sim_schedule(world, again);
+    attempt->settled |= !waits;
     return true;
 }
 
@@ -780,6 +782,22 @@ static bool is_over(const dkv_world *world, const dkv_sim_op *op) {
         if (!attempt->settled && !attempt->cut_off && !attempt->refused) return false;
         number = attempt->previous;
     }
+    return true;
+}
+
+bool dkv_world_shed(dkv_world *world, uint64_t number) {
+    dkv_sim_op *op = dkv_sim_op_at(world, number);
+    if (op->answered_ns < 0) return false;
+    if (op->request.value.len + op->result.value.len <= KEPT_BYTES) return true;
+    if (!is_over(world, op)) return false;
+    for (uint64_t each = op->last_attempt; each; each = attempt_at(world, each)->previous) {
+        dkv_sim_attempt *attempt = attempt_at(world, each);
+        attempt->request.value = (dkv_slice){0};
+        free_result(&attempt->result);
+    }
+    free_slice(op->request.value);
+    free_slice(op->result.value);
+    op->request.value = op->result.value = (dkv_slice){0};
     return true;
 }
 

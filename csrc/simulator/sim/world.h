@@ -224,7 +224,7 @@ typedef struct dkv_sim_attempt {
     uint32_t replies;     /* must never exceed one */
     bool cut_off;         /* the process died before replying */
     bool refused;         /* no process accepted it, so nothing was executed */
-    bool settled;         /* the client has the answer */
+    bool settled;         /* the client has the answer, or a cut has lost it for good */
     bool has_long_limit;  /* it has `waits_long`, and is patient, heavy, or was held */
     bool is_left;         /* the node hung, so the client ignores its answer */
     dkv_sim_result result;
@@ -239,6 +239,10 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
 /* The client of an operation for a chosen node closes its connection. The operation still gets the
  * answer that nobody would read. */
 void dkv_world_hang_up(dkv_world *world, uint64_t op);
+
+/* Frees the value and the result of an operation if they are long, and leaves them empty. Returns
+ * false, and does nothing, while an event may still need them. */
+bool dkv_world_shed(dkv_world *world, uint64_t op);
 
 /* Frees the memory of the oldest operations: of all before the first one that has not ended, or has
  * an answer in flight. Their numbers and those of their attempts become invalid; all others stay
