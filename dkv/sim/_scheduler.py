@@ -15,6 +15,7 @@ import os
 import random
 import threading
 import weakref
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -35,6 +36,9 @@ calls and results. An hour of polling would take minutes, and gigabytes for its 
 
 CLEANUP_S = 60
 """An actor that must end gets this time for its `finally` blocks."""
+
+SHED_MAX = 8
+"""So many released operations get a turn to free their values, whenever a client has news."""
 
 GLANCES_MAX = 2_000_000
 """A program that reads the clock so often without a wait in between waits for it to move."""
@@ -68,6 +72,8 @@ class Actor:
         self.until: Callable[[], object] = bool
         self.deadline_ns: float = 0
         self.is_stalled = False
+        self.serves: Actor | None = None
+        """For one of dkv's own threads, the actor that has started it. They stall together."""
         self.must_unwind = False
         """Its present wait raises `Ended`."""
         self.is_ended = False
@@ -155,6 +161,7 @@ class Scheduler:
         """For all that needs an order or a hash that repeats."""
         self._choices = random.Random(f"actors {seed}")
         self._timers: list[tuple[int, int, Callable[[], object]]] = []
+        self._released: deque[int] = deque()
         self._running: Actor | None = None
         self._wants_baton = False  # the host does, after Ctrl-C
         self._is_blocked = False
@@ -194,6 +201,18 @@ class Scheduler:
         """Calls a function that does not wait."""
         due_ns = self.now_ns + max(math.ceil(seconds * NS), 1000)
         heapq.heappush(self._timers, (due_ns, next(self.numbers), function))
+
+    # ---- memory ----
+
+    def release(self, number: int) -> None:
+        """No client needs the values of this operation any more. They go when no node does."""
+        self._released.append(number)
+
+    def _shed(self) -> None:
+        """Tries a few of them in turn, because one may wait for a paused node."""
+        for _ in range(min(len(self._released), SHED_MAX)):
+            if not self.native.shed(number := self._released.popleft()):
+                self._released.append(number)
 
     # ---- entering ----
 
@@ -322,11 +341,12 @@ class Scheduler:
             for number in self.native.ended(self.on_end):
                 self._spins = 0
                 self.on_end.pop(number, bool)()
+            self._shed()
             while timers and timers[0][0] <= now_ns:
                 heapq.heappop(timers)[2]()
             for watcher in self.watchers:
                 watcher()
-            awake = [one for one in self.actors if not one.is_stalled]
+            awake = [one for one in self.actors if not (one.serves or one).is_stalled]
             if ready := [one for one in awake if one.deadline_ns <= now_ns or one.until()]:
                 if self._is_interrupted() and self._running is not self.actors[0]:
                     break
@@ -387,8 +407,10 @@ class Scheduler:
 
     def adopt(self, thread: threading.Thread) -> None:
         """Lets a thread that is about to start run as an actor."""
-        self.check()
+        starter = self.check()
         actor, run = Actor(self, thread, thread.name), thread.run
+        if thread.name.partition(" ")[0] == "dkv":
+            actor.serves = starter.serves or starter
 
         def act() -> None:
             here.actor, actor.cpu_clock = actor, _watchdog.cpu_clock()
@@ -415,6 +437,11 @@ class Scheduler:
         finally:
             self._running = successor
             successor.baton.release()
+
+    def latest(self) -> Actor:
+        """The actor of the program that has run last, or the host if that one has ended."""
+        actor = self._running and (self._running.serves or self._running)
+        return actor if actor and actor in self.actors else self.actors[0]
 
     def is_actor(self, thread: Any) -> bool:
         """Whether the thread is an actor that has not ended."""

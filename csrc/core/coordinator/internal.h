@@ -313,6 +313,10 @@ typedef struct write_request {
     int64_t doubts_ns; /* then it goes into doubt, by rule e there; 0: no time is set */
 } write_request;
 
+static inline bool dkv_write_is_sent(const write_request *w) {
+    return w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
+}
+
 /* What a read needs to settle its record (read_settle.c). The masks are of places. */
 typedef struct dkv_settling {
     uint16_t having;    /* has reported the record or a newer one, durable or not */
