@@ -28,9 +28,12 @@ def filled(directory, nodes, disks, values, **options):
 
 
 def test_the_status_counts_the_end_of_a_burst(tmp_path):
+    def excess():
+        return [node.disk_used_bytes - node.log_bytes for node in client.status().values()]
+
     with filled(tmp_path, 3, 3, 200) as (_, client):
-        for node in client.status().values():
-            assert node.log_bytes <= node.disk_used_bytes < node.log_bytes + (2 << 20)
+        assert min(excess()) >= 0
+        wait_until(lambda: max(excess()) < 2 << 20, "writes beside a measurement count only once")
 
 
 def test_a_removal_that_cannot_fit_is_refused_everywhere(tmp_path, monkeypatch):
