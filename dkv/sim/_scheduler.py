@@ -195,7 +195,7 @@ class Scheduler:
     def allow(self, seconds: float) -> None:
         """The next seconds pass on purpose, so they do not make the program stuck."""
         self.limit_ns += round(seconds * NS)
-        self._count_polls(self.now_ns + round(seconds * NS))
+        self._count_polls(max(self._polls_from_ns, self.now_ns + round(seconds * NS)))
 
     def later(self, seconds: float, function: Callable[[], object]) -> None:
         """Calls a function that does not wait."""

@@ -90,6 +90,22 @@ def test_waiting_for_a_stalled_task_is_not_being_stuck(monkeypatch):
     assert max(ends) > _scheduler.POLLING_S
 
 
+def test_a_stall_does_not_shorten_the_time_that_passes_on_purpose(monkeypatch):
+    monkeypatch.setattr(_scheduler, "POLLS_MAX", 100)
+    monkeypatch.setattr(_chaos, "KINDS", ("stall",))
+
+    def poll():
+        while not dkv.connect().exists("key"):
+            time.sleep(0.5)
+
+    def program(world):
+        world.spawn(poll)
+        world.chaos()
+        world.run(600)
+
+    assert explore(program, 2) == []
+
+
 def test_chaos_has_every_kind_of_fault_and_calm_ends_them():
     faults = []
 
