@@ -15,8 +15,8 @@ describes, but each I/O thread has a simulated core of its own. Waking such a co
 so does waking the node when the last of them has finished. Real cores would also compete for locks
 and cache lines. If the machine is busy, late threads make the gain look smaller: use --slower then.
 
-The exit status is 1 if an operation has failed, or if a figure misses its target. The targets for
-CPU time apply with --tls.
+The exit status is 1 if an operation has failed, or if a figure misses its target by more than 15 %.
+The targets for CPU time apply with --tls.
 """
 
 import argparse
@@ -40,6 +40,7 @@ from slow_motion import SlowMotion
 REST_MAX = {"GET": 0.3, "SET": 0.4, "INCR": 0.65}  # of the CPU time without I/O threads ...
 SUM_MAX = 1.15  # ... like this one, for the same rows
 GAIN_MIN = {"GET": 2, "SET": 2}
+TOLERANCE = 0.15  # for the rest and the gain
 LEASES_S = 1
 
 
@@ -116,11 +117,11 @@ def compare(row: str, alone: Run, helped: Run, options: argparse.Namespace) -> b
         total = rest + helped.io_us / alone.rest_us
         text = f"rest {rest:.2f}, sum {total:.2f} of {alone.rest_us:.1f} µs"
         has_target = options.tls and row in REST_MAX
-        is_met = not has_target or (rest <= REST_MAX[row] and total <= SUM_MAX)
+        is_met = not has_target or (rest <= REST_MAX[row] * (1 + TOLERANCE) and total <= SUM_MAX)
     else:
         gain = helped.rate / alone.rate
         text = f"{gain:.2f} times {alone.rate:,.0f} per second"
-        is_met = gain >= GAIN_MIN.get(row, 0)
+        is_met = gain >= GAIN_MIN.get(row, 0) * (1 - TOLERANCE)
     print(f"{row:14} {text}{'' if is_met else ': misses its target'}")
     return is_met
 

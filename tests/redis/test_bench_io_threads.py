@@ -19,8 +19,8 @@ def test_figures_are_compared_with_their_targets(bench):
     assert bench.compare("GET", alone, run(0, io_us=16, rest_us=5), real)
     assert not bench.compare("GET", alone, run(0, io_us=14, rest_us=7), real)
     assert not bench.compare("GET", alone, run(0, io_us=19, rest_us=5), real)
-    assert bench.compare("SET", alone, run(0, rate=200), slow)
-    assert not bench.compare("SET", alone, run(0, rate=199), slow)
+    assert bench.compare("SET", alone, run(0, rate=171), slow)
+    assert not bench.compare("SET", alone, run(0, rate=169), slow)
 
 
 @pytest.mark.long
