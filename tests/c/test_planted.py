@@ -73,6 +73,7 @@ pytestmark = pytest.mark.release
         ("AWAIT_STUCK_CACHE", "test_giving_way", "nobody_waits_for_evictions_without_a_majority"),
         ("ALL_ARE_SPARE", "test_spare", "caches_give_way_to_a_second_short_node"),
         ("NONE_IS_SPARE", "test_spare", "one_full_node_costs_no_key_and_no_write"),
+        ("PASS_TO_FULL", "test_spare", "a_node_that_was_away_passes_nothing_to_a_full_one"),
         ("FULL_COORDINATES", "test_spare", "one_full_node_costs_no_key_and_no_write"),
         # WAIT, and PUBLISH in scripts.
         ("PASS_UNCOMPARED", "test_barriers", "a_member_fetches_what_it_has_missed"),

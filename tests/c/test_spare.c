@@ -87,6 +87,21 @@ static void one_full_node_costs_no_key_and_no_write(void) {
     }
 }
 
+static void a_node_that_was_away_passes_nothing_to_a_full_one(void) {
+    for (unsigned turn = 0; turn < 6 * SHORTAGES; turn++) {
+        uint16_t full = (uint16_t)(turn % 3), away = (uint16_t)((full + 1 + turn / 3 % 2) % 3);
+        setup_cache(3, 3, CACHED);
+        dkv_world_pause(world, away);
+        for (unsigned i = 0; i < 4; i++, pass(500)) CHECK(!on_key(full, DKV_OP_PUT, 0, i));
+        dkv_world_resume(world, away);
+        pass(1000);
+        fill_node(full, (shortage)(turn / 6));
+        for (unsigned i = OTHERS; i < OTHERS + 12; i++)
+            CHECK(!on_key((uint16_t)(i % 3), DKV_OP_INCREMENT, 0, i));
+        dkv_world_del(world);
+    }
+}
+
 /* The live keys take a little more than half of the index. */
 static void shorten_index(uint16_t node, unsigned surplus) {
     uint64_t half = dkv_store_index_entries(store_at(node)) - surplus;
@@ -157,6 +172,7 @@ static void a_spare_node_keeps_caches_to_a_quarter(void) {
 
 static const check_test tests[] = {
     CHECK_SLOW_TEST(one_full_node_costs_no_key_and_no_write),
+    CHECK_TEST(a_node_that_was_away_passes_nothing_to_a_full_one),
     CHECK_TEST(caches_give_way_to_a_second_short_node),
     CHECK_TEST(caches_give_way_when_another_node_stays_down),
     CHECK_TEST(an_outage_during_an_earlier_shortage_does_not_count),

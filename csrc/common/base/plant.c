@@ -544,6 +544,7 @@
     X(THROTTLE_EACH_ALONE)    /* their wait ignores how many others wait */                        \
     X(ALL_ARE_SPARE)          /* a node that is short of room ignores that others are too */       \
     X(NONE_IS_SPARE)          /* caches give way to a single node that is short of room */         \
+    X(PASS_TO_FULL)           /* an unfit replica passes updates to one that is full */            \
     X(FULL_COORDINATES)       /* the only full replica keeps updates that others could run */      \
     X(FILL_BY_QUORUM)         /* a cache grows although another replica has no room */             \
     X(POLICY_OF_ANY_DATABASE) /* a database that is no cache claims to evict */                    \

@@ -189,6 +189,14 @@ static bool is_as_full(const dkv_replica *replica, uint16_t peer) {
     return own <= DKV_USE_TAKE || other >= own || other == DKV_USE_DELETE;
 }
 
+/* Whether the peer would refuse a new key for which this node has room. */
+static bool is_fuller(const dkv_replica *replica, uint16_t peer) {
+    const dkv_store *store = replica->options.store;
+    return dkv_err_is_full(dkv_peers_write_err(replica->options.peers, peer)) &&
+           !dkv_store_is_almost_full(store) && !dkv_store_index_is_full(store) &&
+           !DKV_PLANTED(PASS_TO_FULL);
+}
+
 /* To the first live replica after this node, if there is one. */
 static dkv_way way_on(dkv_replica *replica, const dkv_moment *at, const dkv_homes *homes,
                       unsigned excluded, unsigned passes, uint16_t avoids) {
@@ -196,6 +204,7 @@ static dkv_way way_on(dkv_replica *replica, const dkv_moment *at, const dkv_home
         if (excluded >> homes->places[k] & 1) continue;
         if (state_of(replica, at, homes, homes->members[k]) != LIVE) continue;
         if (is_as_full(replica, homes->members[k])) continue;
+        if (passes >= DKV_PASSES_MAX && is_fuller(replica, homes->members[k])) continue;
         return way_to(homes, k, passes, avoids);
     }
     return (dkv_way){.kind = DKV_WAY_HERE};
