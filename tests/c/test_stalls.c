@@ -135,6 +135,17 @@ static void a_wait_for_a_restart_outlasts_a_stall(void) {
     teardown();
 }
 
+static void a_change_of_settings_is_answered_by_its_deadline(void) {
+    begin();
+    dkv_request settings = {DKV_OP_COMMAND, .timeout_ms = 500, .database = DKV_DATABASE_RESERVED};
+    const answer *a = send_with(H, "HMSET settings cache-1 1", settings);
+    advance(600);
+    CHECK(a->times == 1 && a->err == DKV_ERR_DEADLINE && a->outcome == DKV_OUTCOME_UNKNOWN);
+    advance(2000);
+    CHECK(a->times == 1);
+    teardown();
+}
+
 static void a_wait_for_an_eviction_outlasts_a_stall(void) {
     begin();
     dkv_request settings = {DKV_OP_COMMAND, .database = DKV_DATABASE_RESERVED};
@@ -500,6 +511,7 @@ static const check_test tests[] = {
     CHECK_TEST(many_transactions_have_outcomes_after_a_stall),
     CHECK_TEST(a_doubt_outlasts_disks_that_stand_still),
     CHECK_TEST(a_doubt_keeps_its_lane),
+    CHECK_TEST(a_change_of_settings_is_answered_by_its_deadline),
     CHECK_TEST(nothing_is_repeated_for_a_client_that_has_gone),
     CHECK_TEST(a_doubt_ends_without_a_majority),
     CHECK_TEST(an_answer_of_one_mib_outlives_its_coordinator),

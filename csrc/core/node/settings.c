@@ -8,6 +8,7 @@
 #include "coordinator/coordinator.h"
 #include "coordinator/outcome/caches.h"
 #include "coordinator/request/relay.h"
+#include "replica/kept.h"
 #include "value/functions.h"
 #include "value/items.h"
 #include "value/request.h"
@@ -152,8 +153,9 @@ typedef struct change {
     reply_to to;
     bool nudges;
     bool is_report; /* of a backup: rule 6 */
+    bool is_answered;
     dkv_map nudged; /* by the number of the member */
-    int64_t confirms_ns;
+    int64_t confirms_ns, deadline_ns;
     dkv_buf answers;
     dkv_buf confirmation; /* the command that removes the stamp of a library, or empty */
 } change;
@@ -189,10 +191,16 @@ static void nudge(dkv_replica *replica, const dkv_moment *at, change *c) {
     }
 }
 
+static void answer_once(dkv_replica *replica, const dkv_moment *at, change *c,
+                        const dkv_reply *reply) {
+    if (!c->is_answered) dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, reply);
+    c->is_answered = true;
+}
+
 static void end_change(dkv_replica *replica, const dkv_moment *at, change *c) {
     dkv_reply reply = {
         .outcome = DKV_OUTCOME_APPLIED, .has_answers = true, .answers = dkv_buf_slice(&c->answers)};
-    if (!c->is_report) dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, &reply);
+    answer_once(replica, at, c, &reply);
     change_del(replica, &c->task);
 }
 
@@ -222,6 +230,11 @@ static void change_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     change *c = (change *)t;
     if (c->nudges) nudge(replica, at, c);
     if (at->now_ns < c->confirms_ns) {
+        dkv_reply late = {.err = DKV_ERR_DEADLINE,
+                          .outcome = DKV_OUTCOME_UNKNOWN,
+                          .detail = dkv_slice_of("the change is stored, but the deadline passed "
+                                                 "before every node had to know of it")};
+        if (at->now_ns >= c->deadline_ns) answer_once(replica, at, c, &late);
         dkv_replica_task_wake(replica, t, at->now_ns + dkv_ns_of_ms(NUDGE_MS));
         return;
     }
@@ -259,7 +272,7 @@ static void changed(dkv_replica *replica, const dkv_moment *at, dkv_callee *call
         change_del(replica, &c->task);
         return;
     }
-    if (c->is_report) dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, reply);
+    if (c->is_report) answer_once(replica, at, c, reply);
     if (!is_confirmed && !DKV_PLANTED(CONFIRM_EARLY))
         c->confirms_ns = at->now_ns + dkv_ns_of_ms(DKV_CONFIRM_MS);
     dkv_replica_task_wake(replica, &c->task, at->now_ns);
@@ -332,6 +345,7 @@ bool dkv_settings_admit(dkv_replica *replica, const dkv_moment *at, reply_to *to
     change *c = change_new(replica, *to, dkv_is_settings_key(asked->database, asked->key));
     if (c) {
         c->is_report = dkv_settings_is_backup_report(asked->commands);
+        c->deadline_ns = asked->local.waits_long ? INT64_MAX : dkv_kept_deadline_ns(at, asked);
         to->callee = &c->callee;
         return true;
     }

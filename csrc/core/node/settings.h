@@ -10,7 +10,8 @@
  * 3. A change is a command on which a majority decides. It may use the reserve of a full store,
  *    because that is when operators declare a cache.
  * 4. Its answer waits for DKV_CONFIRM_MS, until no earlier copy is fresh. A load of a library that
- *    is confirmed already does not wait (value/functions.h).
+ *    is confirmed already does not wait (value/functions.h). If the deadline comes first, the
+ *    outcome is unknown, unless the client waits long (coordinator/outcome/patience.h).
  * 5. Meanwhile, the node *nudges* all members that it can reach, so that idle ones read the new
  *    settings too: they may have keys to evict, or keys that will expire. A nudge is a FETCH of a
  *    key that never exists. A member that misses it learns of the change by rule 1.
