@@ -189,9 +189,11 @@ static bool is_as_full(const dkv_replica *replica, uint16_t peer) {
     return own <= DKV_USE_TAKE || other >= own || other == DKV_USE_DELETE;
 }
 
-/* Whether the peer would refuse a new key for which this node has room. */
-static bool is_fuller(const dkv_replica *replica, uint16_t peer) {
+/* Whether the peer's disk or index is full, while this node has room and a disk that works. That
+ * matters only for the last pass, because before it the peer can pass the request on. */
+static bool is_worse(const dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     const dkv_store *store = replica->options.store;
+    if (dkv_replica_disk_hangs(replica, at) || dkv_meeting_is_slow_here(replica, at)) return false;
     return dkv_err_is_full(dkv_peers_write_err(replica->options.peers, peer)) &&
            !dkv_store_is_almost_full(store) && !dkv_store_index_is_full(store) &&
            !DKV_PLANTED(PASS_TO_FULL);
@@ -204,7 +206,7 @@ static dkv_way way_on(dkv_replica *replica, const dkv_moment *at, const dkv_home
         if (excluded >> homes->places[k] & 1) continue;
         if (state_of(replica, at, homes, homes->members[k]) != LIVE) continue;
         if (is_as_full(replica, homes->members[k])) continue;
-        if (passes >= DKV_PASSES_MAX && is_fuller(replica, homes->members[k])) continue;
+        if (passes >= DKV_PASSES_MAX && is_worse(replica, at, homes->members[k])) continue;
         return way_to(homes, k, passes, avoids);
     }
     return (dkv_way){.kind = DKV_WAY_HERE};

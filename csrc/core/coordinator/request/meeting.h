@@ -9,8 +9,9 @@
  *    That replica *passes them on*. If it cannot reach the home either, the next replica stands in
  *    for a second. Otherwise a broken link would give each hot key two coordinators.
  * 3. A replica is *unfit* while it is not in sync, is behind, or has a disk that is full or hangs.
- *    Then it passes requests on to the next one, unless that one is at least as full. Repairs
- *    that bring records are no reason: hot keys cause some in a healthy cluster.
+ *    Then it passes requests on to the next one, but not to one whose disk is as full as its own.
+ *    If it only lacks records, it skips every full one. Repairs that bring records are no reason:
+ *    hot keys cause some in a healthy cluster.
  *    The only replica with a full disk or index passes requests to any other, even an earlier one.
  * 4. After DKV_PASSES_MAX passes, the receiver coordinates.
  * 5. A replica coordinates the requests of its own clients, unless the key has another node's
