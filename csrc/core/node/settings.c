@@ -197,11 +197,10 @@ static void answer_once(dkv_replica *replica, const dkv_moment *at, change *c,
     c->is_answered = true;
 }
 
-static void end_change(dkv_replica *replica, const dkv_moment *at, change *c) {
+static void answer_applied(dkv_replica *replica, const dkv_moment *at, change *c) {
     dkv_reply reply = {
         .outcome = DKV_OUTCOME_APPLIED, .has_answers = true, .answers = dkv_buf_slice(&c->answers)};
     answer_once(replica, at, c, &reply);
-    change_del(replica, &c->task);
 }
 
 /* A stamp that stays only makes the next load wait, so errors don't matter. */
@@ -214,6 +213,8 @@ static void stamp_removed(dkv_replica *replica, const dkv_moment *at, dkv_callee
 }
 
 static void remove_stamp(dkv_replica *replica, const dkv_moment *at, change *c) {
+    if (c->deadline_ns - at->now_ns < dkv_ns_of_ms(STAMP_TIMEOUT_MS))
+        answer_applied(replica, at, c);
     dkv_request asked = {.op = DKV_OP_COMMAND,
                          .level = DKV_LEVEL_QUORUM,
                          .timeout_ms = STAMP_TIMEOUT_MS,
@@ -241,7 +242,8 @@ static void change_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     if (c->confirmation.len) {
         remove_stamp(replica, at, c);
     } else {
-        end_change(replica, at, c);
+        answer_applied(replica, at, c);
+        change_del(replica, t);
     }
 }
 
