@@ -6,6 +6,7 @@ many times more bytes than are live.
 """
 
 import itertools
+import time
 from pathlib import Path
 from typing import NamedTuple
 
@@ -22,6 +23,7 @@ VALUE, ITEM = bytes(600), bytes(100)
 ENTRIES_MAX = 1400  # a team has about 1,100 live keys and pages
 LASTING_JOBS = [b"job:lasting:%d" % i for i in range(20)]
 AWAY = "n3"
+MERGE_PIECE = 64 << 10  # a merge reads one every 8 ms
 
 
 class Costs(NamedTuple):
@@ -117,7 +119,14 @@ class Life:
         assert sum(map(int, client.get_many(self.accounts))) == 0
         assert client.command("LLEN", "queue") == BACKLOG
 
+    def no_node_merges(self) -> bool:
+        before = bytes_read(self.cluster, *self.running())
+        time.sleep(0.1)
+        return bytes_read(self.cluster, *self.running()) - before < MERGE_PIECE
+
     def read_by_listing(self, prefix: str) -> int:
+        """One merge outlasts several listings, and its reads would count as theirs."""
+        wait_until(self.no_node_merges, "the nodes read nothing by themselves")
         before = bytes_read(self.cluster, *self.running())
         assert set(self.client.keys(prefix)) >= set(LASTING_JOBS)
         return bytes_read(self.cluster, *self.running()) - before
