@@ -52,6 +52,7 @@ pytestmark = pytest.mark.release
         ("EMPTY_IF_GONE", "test_tree_runs", "a_reader_begins_again_if_a_page_is_gone"),
         ("HIDE_STAGED", "test_tree_runs", "a_lock_keeps_the_pages_of_both_roots"),
         ("PASS_LARGE_STAGE", "test_tree_runs", "a_large_stage_gets_around_a_broken_link"),
+        ("FAIL_WITH_STAGE", "test_tree_runs", "a_stage_without_its_pages_fails_alone"),
         ("COMMIT_UNSTAGED", "test_tree_runs", "a_transaction_commits_only_after_its_stages"),
         ("LOAD_CACHED_PAGE", "test_tree_runs", "a_run_reads_the_kernels_cache_at_once"),
         ("BORROW_ROOT", "test_tree_runs", "a_root_outlasts_the_pages_that_replace_it"),

@@ -9,6 +9,7 @@ static unsigned char test_level = 3;
 #include "coordinator/edit/steps.h"
 #include "coordinator/request/meeting.h"
 #include "node/internal.h"
+#include "replica/loads.h"
 #include "replica_world.h"
 #include "script/script.h"
 
@@ -354,6 +355,23 @@ static void a_large_stage_gets_around_a_broken_link(void) {
     }
 }
 
+/* The pushes join the round while that waits for the outsider's pages. */
+static void a_stage_without_its_pages_fails_alone(void) {
+    begin("RPUSH K a%d");
+    for (int i = 0; i < n_nodes; i++) park(i, outsider, DKV_MSG_FETCH_PAGES, true);
+    const answer *large = send(outsider, DKV_OP_TRANSACTION, "RPUSH K b%d");
+    advance(500);
+    const answer *pushes[3]; /* one of the replicas is the home */
+    for (int i = 0; i < 3; i++) pushes[i] = send(place(KEY, i), DKV_OP_COMMAND, "RPUSH K c");
+    advance(DKV_LOAD_SILENCE_MS);
+    CHECK(!delivered[outsider][DKV_MSG_FETCH_PAGES]);
+    go_on();
+    for (int i = 0; i < 3; i++) CHECK(result_of(pushes[i]).number > ITEMS);
+    ADVANCE_UNTIL(large->times);
+    CHECK(run(third, DKV_OP_QUERY, "LLEN K").number == (large->err ? 0 : ITEMS) + ITEMS + 3);
+    teardown();
+}
+
 /* ---- the kernel's cache ---- */
 
 static unsigned n_scripts;
@@ -421,5 +439,6 @@ static const check_test tests[] = {
     CHECK_TEST(a_transaction_commits_only_after_its_stages),
     CHECK_TEST(the_pages_of_a_stage_outlast_sweeps),
     CHECK_TEST(a_large_stage_gets_around_a_broken_link),
+    CHECK_TEST(a_stage_without_its_pages_fails_alone),
 };
 CHECK_MAIN(tests)

@@ -165,6 +165,7 @@
     X(EMPTY_IF_GONE)        /* a query whose page is gone takes the key for absent */              \
     X(HIDE_STAGED)          /* a lock does not name the pages of its staged root */                \
     X(PASS_LARGE_STAGE)     /* a STAGE goes to a home that cannot fetch its pages */               \
+    X(FAIL_WITH_STAGE)      /* all updates of a round fail if a STAGE gets no pages */             \
     X(COMMIT_UNSTAGED)      /* a transaction commits although a STAGE has failed */                \
     X(LOAD_CACHED_PAGE)     /* a run lacks a page that is in the kernel's cache */                 \
     X(BORROW_ROOT)          /* a query reads pages into the cache that has its root */             \

@@ -264,15 +264,20 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     dkv_serve_fetch(replica, at, 0, replica->options.placement->self, &own);
 }
 
+static void refuse_if_overdue(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                              write_request *w) {
+    if (at->now_ns < dkv_replica_patient_until(replica, w->begun_ns)) return;
+    dkv_round_take_out(w);
+    dkv_round_answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_NOT_APPLIED,
+                     "too few replicas that are in sync can be reached; nothing was written");
+}
+
 /* Tries again later. Refuses updates that have waited for too long because too few replicas can
  * vote. */
 static void pause(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool lacks_votes) {
     for (write_request *w = round->first, *next; lacks_votes && w; w = next) {
         next = w->update->next;
-        if (at->now_ns < dkv_replica_patient_until(replica, w->begun_ns)) continue;
-        dkv_round_take_out(w);
-        dkv_round_answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_NOT_APPLIED,
-                         "too few replicas that are in sync can be reached; nothing was written");
+        refuse_if_overdue(replica, at, round, w);
     }
     if (!round->first) {
         round_free(replica, round);
@@ -564,11 +569,19 @@ static unsigned count_declared_lost(const dkv_replica *replica) {
     return n;
 }
 
-/* If a page is gone, the other replicas have a newer record by now, or it is lost. */
+/* If a page is gone, the other replicas have a newer record by now, or it is lost. The pages of a
+ * large STAGE come from its sender instead, and the other updates don't depend on that node. */
 static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
     dkv_round *round = DKV_OWNER(workspace, dkv_round, workspace);
     if (workspace->err == DKV_ERR_BUSY) {
         refuse_all(replica, at, round, DKV_ERR_BUSY, TOO_MANY_VALUES);
+    } else if (workspace->err && workspace->source && !DKV_PLANTED(FAIL_WITH_STAGE)) {
+        workspace->source = 0;
+        for (write_request *w = round->first, *next; w; w = next) {
+            next = w->update->next;
+            if (w->update->step == DKV_STEP_STAGE) refuse_if_overdue(replica, at, round, w);
+        }
+        pause(replica, at, round, false);
     } else if (workspace->err) {
         pause(replica, at, round, true);
     } else if (round->r.phase == ROUND_ASKS) {
