@@ -121,8 +121,9 @@ def test_the_readme_shows_the_picture_that_a_notebook_draws():
     ring = eval(blocks("README.md", "python")[1].splitlines()[-1])
     assert (support.ROOT / "docs/ring.svg").read_text() == ring._repr_svg_() + "\n"
     names = {}
-    exec(blocks("README.md", "python")[2].partition("report.")[0], names)
-    picture = to_svg(names["report"]._picture())
+    *setup, report = blocks("README.md", "python")[2].splitlines()
+    exec("\n".join(setup), names)
+    picture = to_svg(eval(report, names)._picture())
     assert (support.ROOT / "docs/analysis.svg").read_text() == picture + "\n"
 
 
