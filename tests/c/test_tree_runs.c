@@ -310,19 +310,25 @@ static void a_collection_outlasts_the_loss_of_its_stage(void) {
     teardown();
 }
 
-/* Its pages are too many for a message, and the replicas do not get them. */
+/* Its pages are too many for a message, and the replicas do not get them. If the sender refuses
+ * them, the STAGE fails before the replicas abort the attempt for its age. */
 static void a_transaction_commits_only_after_its_stages(void) {
-    begin("RPUSH K a%d");
-    park_all_to(outsider, DKV_MSG_FETCH_PAGES, true);
-    const answer *a = send(outsider, DKV_OP_TRANSACTION, "RPUSH K b%d");
-    for (int i = 0; i < 70 && !a->times; i++) advance(1000);
-    CHECK(a->err && a->outcome == DKV_OUTCOME_NOT_APPLIED);
-    go_on();
-    advance(3000);
-    check_whole(false);
-    CHECK(run(outsider, DKV_OP_TRANSACTION, "RPUSH K b%d").number == 2 * ITEMS);
-    check_whole(true);
-    teardown();
+    for (int refuses = 0; refuses < 2; refuses++) {
+        begin("RPUSH K a%d");
+        dkv_replica *sender = nodes[outsider].node->replica;
+        park_all_to(outsider, DKV_MSG_FETCH_PAGES, !refuses);
+        sender->counts.serves += refuses ? DKV_SERVES_MAX : 0;
+        const answer *a = send(outsider, DKV_OP_TRANSACTION, "RPUSH K b%d");
+        for (int i = 0; i < 70 && !a->times; i++) advance(1000);
+        CHECK(a->err && a->outcome == DKV_OUTCOME_NOT_APPLIED);
+        sender->counts.serves -= refuses ? DKV_SERVES_MAX : 0;
+        go_on();
+        advance(3000);
+        check_whole(false);
+        CHECK(run(outsider, DKV_OP_TRANSACTION, "RPUSH K b%d").number == 2 * ITEMS);
+        check_whole(true);
+        teardown();
+    }
 }
 
 static void the_pages_of_a_stage_outlast_sweeps(void) {
