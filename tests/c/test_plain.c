@@ -247,16 +247,16 @@ static void a_client_that_does_not_read_waits(void) {
     send_text(good, "GET first\r\n");
     CHECK(receives(good, "$1\r\nx\r\n"));
     const size_t most = 2 * (DKV_PLAIN_UNSENT_MAX + DKV_REDIS_ANSWERS_MAX + LARGE);
-    static char value[LARGE + 12];
+    static char value[LARGE + 2];
     for (int i = 0; i < n; i++) {
         CHECK(memory_of_clients(c->nodes[0].host) < most);
+        CHECK(receives(lazy, "$1000000\r\n"));
         size_t at = 0;
         while (at < sizeof value) {
             ssize_t got = recv(lazy, value + at, sizeof value - at, 0);
             CHECK(got > 0);
             at += (size_t)got;
         }
-        CHECK(memcmp(value, "$1000000\r\n", 10) == 0);
     }
     close(lazy);
     close(good);
