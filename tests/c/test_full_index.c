@@ -3,6 +3,7 @@
 #include "base/plant.h"
 #include "model/commands.h"
 #include "replica_world.h"
+#include "store/tidy.h"
 
 enum { A, B, C, LIMIT = 64 << 10 };
 
@@ -157,6 +158,7 @@ static int change_two_keys(void) {
 static void transactions_use_the_reserve_and_get_it_back(void) {
     static const uint8_t value[1000];
     begin(1000);
+    for (int i = A; i <= C; i++) dkv_store_keep_tidy(store_of(i), 180000); /* once an hour */
     unsigned n = fill((dkv_request){.value = {value, sizeof value}}), done = 0;
     int err;
     while (!(err = change_two_keys())) CHECK(n + ++done <= LIMIT / 32);
