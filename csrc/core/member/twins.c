@@ -46,7 +46,7 @@ static void reopen(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
 static void close_former(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
     if (!p->link || !p->handshake_done || p->run == p->reached_run) return;
-    if (DKV_PLANTED(KEEP_LINK_TO_TWIN)) return;
+    if (DKV_PLANTED(KEEP_LINK_TO_TWIN) || DKV_PLANTED(COUNT_FORMER_RUN)) return;
     if (!p->outstanding && !p->held) {
         dkv_peers_close_unneeded(peers, at, index);
     } else if (p->reach != DKV_REACH_UP) {
