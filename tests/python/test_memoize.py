@@ -26,9 +26,15 @@ from dkv._client.memo_values import Describer
 pytestmark = pytest.mark.filterwarnings("ignore:memoize does not share:RuntimeWarning")
 
 
+def stored_keys(client):
+    """memoize does not wait for a slow replica, which a listing without a snapshot may ask."""
+    with client.snapshot() as moment:
+        return list(moment.keys("memoize:"))
+
+
 @pytest.fixture
 def client(client3):
-    if keys := list(client3.keys("memoize:")):
+    if keys := stored_keys(client3):
         client3.delete_many(keys)
     return client3
 
@@ -221,7 +227,7 @@ def test_an_owner_keeps_its_result_until_anybody_forgets_it(client):
     user = User(1)
     orders = client.memoize(ttl=60)(user.orders)
     assert (orders(), orders(), user.calls) == (1, 1, 1)
-    (key,) = client.keys("memoize:")
+    (key,) = stored_keys(client)
     assert 0 < client.ttl(key) <= 60
     client.memoize()(User(2).orders).forget()
     assert (orders(), orders(), user.calls) == (1, 1, 2)
@@ -232,7 +238,7 @@ def test_one_warning_explains_name_and_owners_leave_one_key(client, monkeypatch)
     with pytest.warns(RuntimeWarning, match="cannot compare `user`.*name=") as caught:
         assert [inner_function(client.memoize(), User(n))() for n in range(4)] == [0, 1, 2, 3]
     assert [one.filename for one in caught] == [__file__]
-    assert len(list(client.keys("memoize:"))) == 1
+    assert len(stored_keys(client)) == 1
     assert [inner_function(client.memoize(name="all"), User(n))() for n in (5, 6)] == [5, 5]
 
 

@@ -111,7 +111,8 @@ def test_a_caller_that_anyio_cancels_leaves_no_lock(cluster3, client3, has_owner
             with scope:
                 await cancelled()
             assert scope.cancelled_caught
-            assert not list(client3.keys(match="memoize:*cancelled:*.lock"))
+            with client3.snapshot() as moment:  # a slow replica may still list the lock
+                assert not list(moment.keys(match="memoize:*cancelled:*.lock"))
             assert await cancelled() == 1
 
     asyncio.run(test())

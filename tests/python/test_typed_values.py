@@ -95,7 +95,8 @@ def test_memoize_stores_by_the_given_or_annotated_type(client3, codec):
 
     assert [latest(1), latest(0)] * 2 == [latest(1), latest(0), ORDER, None] and calls == [1, 0]
     # Releases up to 0.6.0 look only for keys that end in the digest.
-    plain = [value for _, value in client3.scan(match=f"memoize:{name}:" + "?" * 64)]
+    with client3.snapshot() as moment:  # a slow replica may not list the result yet
+        plain = [value for _, value in moment.scan(match=f"memoize:{name}:" + "?" * 64)]
     assert plain == ([b"null"] if codec == "json" else [])
     client3.memoize(name=name)(lambda user: None).forget(1)
     assert latest(1) == ORDER and calls == [1, 0, 1]
