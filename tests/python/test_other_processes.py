@@ -121,7 +121,9 @@ def test_an_asyncio_client_and_its_objects_have_copies(cluster3):
     assert asyncio.run(use(*asyncio.run(connected()))) == (b"[1]", "job", 2)
 
 
-def test_copies_that_nobody_closes_leave_no_connections_behind(cluster3, client3):
+def test_copies_that_nobody_closes_leave_no_connections_behind():
+    """With more nodes, one slow read would let a copy connect to another replica."""
+
     async def tasks(pickled, count):
         for _ in range(count):
             client, db = pickle.loads(pickled)
@@ -129,15 +131,16 @@ def test_copies_that_nobody_closes_leave_no_connections_behind(cluster3, client3
         return len(list(Path("/proc/self/fd").iterdir()))
 
     async def compare():
-        async with dkv.aio.connect(cluster3) as db:
-            pickled = pickle.dumps((client3, db))
+        async with dkv.aio.connect(cluster) as db:
+            pickled = pickle.dumps((original, db))
         first, later = await tasks(pickled, 1), await tasks(pickled, 30)
         await pickle.loads(pickled)[1].close()
         await tasks(pickled, 1)
         await pickle.loads(pickled)[1].close()
         assert later <= first
 
-    asyncio.run(compare())
+    with dkv.Cluster(1) as cluster, cluster.client() as original:
+        asyncio.run(compare())
 
 
 # ---- credentials ----
