@@ -87,7 +87,7 @@ def assert_placed_like(ring, cluster, client):
     assert not ring.diff(cluster.ring)
     assert client.get_many(list(VALUES), read="all") == list(VALUES.values())
     wanted = {node: sum(node in ring.replicas(key) for key in VALUES) for node in ring.nodes}
-    until(lambda: {node: one.records for node, one in cluster.status().items()} == wanted)
+    until(lambda: {id: one and one.records for id, one in cluster.status().items()} == wanted)
 
 
 @pytest.mark.parametrize("name", SHARED)
@@ -111,7 +111,7 @@ def test_a_world_lacks_only_what_needs_real_processes():
 def test_a_client_loses_only_its_answers(kind):
     with kind(3) as cluster, cluster.client() as client, cluster.client(read="quorum") as other:
         cluster.partition(cluster.nodes, {client}, one_way=True)
-        assert outcome(lambda: client.increment("payments", timeout=0.5)) == "unknown"
+        assert outcome(lambda: client.increment("payments")) == "unknown"
         until(lambda: other.get("payments", None) == b"1")
         cluster.heal()
         until(lambda: outcome(lambda: client.get("payments")) == "applied")
@@ -123,7 +123,7 @@ def test_an_asyncio_client_loses_only_its_answers(kind):
     async def pay(db):
         async with db:
             with pytest.raises(dkv.Error) as caught:
-                await db.increment("payments", timeout=0.5)
+                await db.increment("payments")
         return caught.value.outcome
 
     with kind(3) as cluster, cluster.client(read="quorum") as other:
@@ -135,10 +135,13 @@ def test_an_asyncio_client_loses_only_its_answers(kind):
 
 @slow_if_real
 def test_a_split_brain(kind):
-    with kind(3) as cluster, cluster.client(timeout=1) as left, cluster.client() as right:
+    def put_left(key, value, level):
+        return outcome(lambda: left.put(key, value, write=level, timeout=1))
+
+    with kind(3) as cluster, cluster.client() as left, cluster.client() as right:
         cluster.partition({"n1", left}, {"n2", "n3", right})
-        assert outcome(lambda: left.put("size", "large", write="quorum")) != "applied"
-        until(lambda: outcome(lambda: left.put("colour", "red", write="one")) == "applied")
+        assert put_left("size", "large", "quorum") != "applied"
+        until(lambda: put_left("colour", "red", "one") == "applied")
         until(lambda: outcome(lambda: right.put("colour", "blue", write="quorum")) == "applied")
         until(lambda: outcome(lambda: left.get("colour")) == "applied")
         assert (left.get("colour"), right.get("colour")) == (b"red", b"blue")
@@ -230,6 +233,9 @@ def test_a_full_disk_refuses_writes_until_it_is_freed(kind):
 
 @on_both
 def test_a_paused_and_a_wiped_node_catch_up(kind):
+    def has_caught_up(status):
+        return status and status.records == 1 and status.in_sync
+
     with kind(3) as cluster, cluster.client(write="quorum") as client:
         cluster.pause("n1")
         assert cluster.state("n1") == "paused" and cluster.alive("n1")
@@ -238,7 +244,7 @@ def test_a_paused_and_a_wiped_node_catch_up(kind):
         cluster.stop("n2")
         cluster.wipe("n2")
         cluster.start("n2")
-        until(lambda: all(one.records == 1 and one.in_sync for one in cluster.status().values()))
+        until(lambda: all(map(has_caught_up, cluster.status().values())))
 
 
 @on_both
