@@ -84,6 +84,7 @@ class Sweep:
     def installed(self):
         """Ignores what no program can prevent: Python drops an interruption of a finalizer, and
         warns of a socket or a coroutine that was interrupted just after its creation."""
+        gc.collect()  # the finalizers of earlier tests must not be interrupted
         report, former = sys.unraisablehook, signal.signal(signal.SIGINT, self._handle)
         sys.unraisablehook = lambda lost: lost.exc_type is KeyboardInterrupt or report(lost)
         with warnings.catch_warnings():
