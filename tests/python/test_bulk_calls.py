@@ -245,13 +245,14 @@ def test_a_pipeline_may_exceed_the_memory_that_nodes_have_for_it():
 @contextlib.contextmanager
 def disk_far_behind(cluster):
     """n1 refuses large writes until its disk is fast again."""
+    refusals = b"-TRYAGAIN", b"-NOREPLICAS"  # the second if n1 stalls until a write's time is over
     cluster.slow_disk("n1", bytes_per_second=100_000)
     host, port = cluster.plain_address("n1").rsplit(":", 1)
     with contextlib.ExitStack() as stack:
         writers = [stack.enter_context(socket.create_connection((host, port))) for _ in range(20)]
         for i, writer in enumerate(writers):
             writer.sendall(encoded([b"SET", b"filler:%d" % i, bytes(MIB)]))
-        while not (writer := select.select(writers, [], [])[0][0]).recv(99).startswith(b"-TRY"):
+        while not (writer := select.select(writers, [], [])[0][0]).recv(99).startswith(refusals):
             writers.remove(writer)
         yield
 
@@ -262,7 +263,7 @@ def test_nothing_overtakes_a_call_that_a_busy_node_has_refused(monkeypatch):
 
     def recover(part, answers, database):
         cluster.slow_disk("n1")
-        refusals.append([type(answer) for answer in answers])
+        refusals.append([*answers])
         return to_repeat(part, answers, database)
 
     monkeypatch.setattr(streaming, "to_repeat", recover)
@@ -278,5 +279,7 @@ def test_nothing_overtakes_a_call_that_a_busy_node_has_refused(monkeypatch):
         pipe.command("EVAL", "return redis.call('STRLEN', KEYS[1])", 1, "job")
         pipe.command("EXISTS", "job", "jobs")
         assert pipe.execute()[1:] == [1, MIB, 2]
-        assert refusals[0] == [dkv.BusyError] * 4
+        put, *later = refusals[0]  # the put's time runs out if n1 stalls just before it refuses
+        assert type(put) in (dkv.BusyError, dkv.TimeoutError) and put.outcome == "not applied"
+        assert [type(one) for one in later] == [dkv.BusyError] * 3
         assert client.get("job") == job
