@@ -11,6 +11,7 @@ from processes import PATIENCE_S, wait_until
 import dkv
 
 USERS = {"web": {"password": "secret", "read": [""]}, "boss": {"password": "secret", "admin": True}}
+PATIENT = {"connect_ms": 4000, "silence_ms": 8000}  # a member that stalls does not count as dead
 
 
 def connect(cluster, node, **options):
@@ -30,9 +31,17 @@ def named_clients(cluster, **options):
         ]
 
 
+@pytest.fixture(scope="module", autouse=True)
+def patient_nodes():
+    """By default, a list leaves out a member that stalls for half a second."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("DKV_TEST_LATE_MS", "4000")
+        yield
+
+
 @pytest.fixture(scope="module")
 def cluster():
-    with dkv.Cluster(3, standalone=True) as cluster:
+    with dkv.Cluster(3, standalone=True, timing=PATIENT) as cluster:
         yield cluster
 
 
@@ -102,8 +111,9 @@ def test_below_feature_level_7_a_node_lists_its_own_clients(tmp_path, lower_to_l
 
 @pytest.mark.slow
 def test_a_user_sees_only_its_own_connections_on_other_nodes():
+    listen = {"plain_tls": False}
     with (
-        dkv.Cluster(2, standalone=True, users=USERS, listen={"plain_tls": False}) as cluster,
+        dkv.Cluster(2, standalone=True, users=USERS, listen=listen, timing=PATIENT) as cluster,
         named_clients(cluster, username="web", password="secret") as (web, _),
         connect(cluster, "n2", username="boss", password="secret", client_name="boss") as boss,
     ):
