@@ -21,7 +21,10 @@ LOST = (dkv.TimeoutError, dkv.UnavailableError)
 
 @pytest.fixture(scope="module", params=["plain", pytest.param("tls", marks=pytest.mark.slow)])
 def shared(request):
-    with dkv.Cluster(3, tls=request.param == "tls") as cluster:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("DKV_TEST_LATE_MS", "4000")  # PUBLISH counts a stalled node's subscribers
+        cluster = dkv.Cluster(3, tls=request.param == "tls")
+    with cluster:
         yield cluster
 
 
@@ -54,6 +57,20 @@ def direct(client, key, timeout=None):
     return client.increment(key, timeout=timeout)
 
 
+def arrival(witness, key, total):
+    """A condition: the increment that follows has reached a node.
+
+    If the client or the node stalls for 250 ms, the node refuses it as too late. The cut holds that
+    answer back too, so the client sends it again only after the cut.
+    """
+
+    def failures():
+        return sum(status.failed for status in witness.status().values())
+
+    before = failures()
+    return lambda: int(witness.get(key, 0)) == total or failures() > before
+
+
 @pytest.mark.parametrize("increment", [direct, through_the_port])
 @pytest.mark.parametrize("is_used", [False, True])
 def test_a_call_waits_for_its_answer_until_the_cut_heals(
@@ -63,9 +80,10 @@ def test_a_call_waits_for_its_answer_until_the_cut_heals(
     if is_used:
         increment(client, key)
     cluster.partition(cluster.nodes, {client}, one_way=True)
+    has_arrived = arrival(witness, key, 1 + is_used)
     with ThreadPoolExecutor() as pool:
         call = pool.submit(increment, client, key)
-        wait_until(lambda: int(witness.get(key, 0)) == 1 + is_used, "the request has arrived")
+        wait_until(has_arrived, "the request has arrived")
         assert not call.done()
         cluster.heal()
         assert call.result() == int(witness.get(key)) == 1 + is_used
@@ -114,8 +132,9 @@ def test_an_asyncio_client_is_cut_off_in_every_loop(cluster, witness):
             return (await pipeline.execute())[0]
 
     async def count(work, total):
+        has_arrived = arrival(witness, key, total)
         call = asyncio.ensure_future(work())
-        await asyncio.to_thread(wait_until, lambda: int(witness.get(key, 0)) == total, "it arrives")
+        await asyncio.to_thread(wait_until, has_arrived, "it arrives")
         assert not call.done()
         cluster.heal()
         assert await call == total
