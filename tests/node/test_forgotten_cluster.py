@@ -16,10 +16,10 @@ def test_no_call_reaches_a_node_that_lacks_members(launch):
         cluster.add()
         cluster.add()
         key = next(key for key in map(str, range(100)) if cluster.ring.owner(key) == "n1")
-        with cluster.client(timeout=1) as client:
+        with cluster.client() as client:
 
             async def increment():
-                async with dkv.aio.connect(cluster, timeout=1) as db:
+                async with dkv.aio.connect(cluster) as db:
                     lose_disk()
                     pipe = db.pipeline()
                     pipe.increment(key)

@@ -8,11 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 import yaml
-from processes import PATIENCE_S, free_ports, wait_for_success
+from processes import PATIENCE_S, free_ports, wait_for_success, wait_until
 
 import dkv
 
 KEYS = {f"key {i}": b"old" for i in range(30)}
+SEED_WAIT_S = 0.25  # a new client waits so long for a seed that its first map lacks
 
 
 class Nodes:
@@ -93,21 +94,23 @@ def test_a_store_that_has_founded_again_is_set_aside(nodes, tmp_path, is_interru
 
 def test_a_client_that_knows_more_members_skips_a_node_that_has_founded_again(nodes, tmp_path):
     first, *others = nodes.grow_from_one()
-    with nodes.connect("n2") as client:
+    with nodes.connect("n2") as client, nodes.connect("n2") as second:
         own = [key for key in KEYS if client.ring.owner(key) == "n1"]
+        last = next(key for key in KEYS if client.ring.replicas(key)[-1] == "n1")
         for node in (first, *others):
             node.close()
         shutil.rmtree(tmp_path / "n1")
         nodes.start("n1", lists=1).await_log("listening")
         for call in (
-            lambda: client.get(own[0], timeout=1),
-            lambda: client.put(own[0], b"new", write="one", timeout=1),
-            lambda: client.increment(own[0], timeout=1),
+            lambda: client.get(own[0]),
+            lambda: client.put(own[0], b"new", write="one"),
+            lambda: client.increment(own[0]),
+            lambda: second.put(last, b"new", write="one"),  # the other reasons come first
         ):
             with pytest.raises(dkv.UnavailableError, match="lacks members"):
                 call()
         with pytest.raises(dkv.UnavailableError):
-            next(client.keys(timeout=1))
+            next(client.keys(timeout=4))  # it keeps trying for so long
         assert client.status()["n1"].in_sync  # an operator still sees it
     with nodes.connect("n1") as client:
         assert not list(client.keys())
@@ -123,10 +126,13 @@ def test_a_new_client_prefers_the_seed_that_knows_more_members(nodes, launch, tm
     launch("--config", twin).await_log("listening")
 
     def has_four_members():
+        began = time.monotonic()
         with dkv.connect([nodes.addresses["n6"], nodes.addresses["n2"]]) as client:
-            assert len(client.ring.nodes) == 4
+            members = len(client.ring.nodes)
+            assert members == 4 or time.monotonic() - began >= SEED_WAIT_S
+            return members == 4
 
-    wait_for_success(has_four_members)
+    wait_until(has_four_members, "n2 answers in time")
 
 
 @pytest.mark.slow

@@ -552,9 +552,9 @@ static inline bool dkv_host_is_meant(const dkv_host *host, uint64_t cluster_id) 
     return !cluster_id || cluster_id == dkv_node_map(host->node)->cluster_id;
 }
 
-#define DKV_LACKS_MEMBERS                                                                       \
-    "this node lacks members of the client's later cluster map, so it may have lost its disk; " \
-    "if the whole cluster is new, connect again"
+/* In the error of a write, it must fit beside the reasons of the other replicas. */
+#define DKV_LACKS_MEMBERS \
+    "it lacks members, as after a lost disk; if the cluster is new, connect again"
 
 /* Whether the client that has sent these bytes knows members that this node has forgotten. */
 static inline bool dkv_host_lacks_members(const dkv_host *host, dkv_slice request) {
