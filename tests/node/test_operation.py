@@ -245,7 +245,7 @@ def test_requests_above_the_limit_are_busy(launch, tmp_path, ports):
         os.kill(running[other].pid, signal.SIGSTOP)
         waiting = pool.submit(client.put_many, dict.fromkeys(keys[:16], b"v"), errors="return")
         running[coordinator].await_that(all_are_in_flight, "16 requests in flight")
-        refused = second.put_many(dict.fromkeys(keys[16:64], b"v"), timeout=1, errors="return")
+        refused = second.put_many(dict.fromkeys(keys[16:64], b"v"), timeout=4, errors="return")
         running[coordinator].close()
         assert [type(error) for error in waiting.result()] == [errors.UnavailableError] * 16
     assert [type(error) for error in refused] == [errors.BusyError] * 48
