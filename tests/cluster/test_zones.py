@@ -22,6 +22,11 @@ def cluster():
         yield cluster
 
 
+@pytest.fixture(autouse=True)
+def own_plan_file(tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+
+
 def zones(ring):
     return "".join(member.zone or "-" for member in ring.members)
 
