@@ -23,6 +23,9 @@ def test_both_clients_read_and_write_after_a_whole_team_has_vanished(tmp_path, m
         members = client.ring.members
         key = next(one for one in KEYS if "n4" in client.ring.replicas(one))
         run(f"reader, writer = (dkv.connect({members[0].address!r}) for _ in range(2))")
+        for one in members[3:]:  # or another program could take their ports
+            for reservation in cluster._processes[one.id]._reserved:
+                stack.enter_context(reservation.dup())
         cluster.resize(3)
         for address in (address for one in members[3:] for address in (one.address, one.plain)):
             host, _, port = address.rpartition(":")
