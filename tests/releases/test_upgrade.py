@@ -560,7 +560,8 @@ def use_what_0_6_0_adds(machines):
 
 
 @since_0_6_0
-def test_all_that_0_6_0_added_works_until_the_upgrade_is_finished(machines, old_level):
+def test_all_that_0_6_0_added_works_until_the_upgrade_is_finished(machines, old_level, monkeypatch):
+    monkeypatch.setenv("DKV_TEST_LATE_MS", "4000")  # PUBLISH counts a stalled node's subscribers
     machines.start("new", "n1")
     machines.write()
     machines.client.plan(regroup=True).apply(timeout=PATIENCE_S)
