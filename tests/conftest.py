@@ -23,6 +23,7 @@ FIRST = (
 
 # These assert how many subscribers a message reaches, although any node may stall.
 COUNT_SUBSCRIBERS = (
+    "tests/cluster/test_cut_clients.py",
     "tests/docs/",
     "tests/node/test_monitor.py",
     "tests/node/test_plain_",

@@ -21,10 +21,7 @@ LOST = (dkv.TimeoutError, dkv.UnavailableError)
 
 @pytest.fixture(scope="module", params=["plain", pytest.param("tls", marks=pytest.mark.slow)])
 def shared(request):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("DKV_TEST_LATE_MS", "4000")  # PUBLISH counts a stalled node's subscribers
-        cluster = dkv.Cluster(3, tls=request.param == "tls")
-    with cluster:
+    with dkv.Cluster(3, tls=request.param == "tls") as cluster:
         yield cluster
 
 
