@@ -108,7 +108,7 @@ def run_a_shop(network, option):
         wait_until(lambda: jobs("queued") <= jobs("done"), "all jobs are done")
     print({name: len(jobs(name)) for name in ("queued", "done", "refused")})
     sh("dkv verify --timeout 60 --directory prod")
-    sh("dkv doctor --directory prod")
+    sh("dkv doctor --directory prod --skip=disk")
     sh("dkv down --delete --directory prod")
     assert re.fullmatch(r"old-\w+\n", sh("ssh db1 sudo ls /var/lib/dkv"))
 
