@@ -307,11 +307,14 @@ static int compare(dkv_slice text, const char *name) {
 }
 
 const dkv_command *dkv_command_find(dkv_slice name) {
+    /* A request holds only the names of commands, so several modules look one up in a row. */
+    static _Thread_local const dkv_command *last = dkv_commands;
+    if (!compare(name, last->name)) return last;
     size_t low = 0, high = dkv_commands_n;
     while (low < high) {
         size_t middle = (low + high) / 2;
         int order = compare(name, dkv_commands[middle].name);
-        if (order == 0) return &dkv_commands[middle];
+        if (order == 0) return last = &dkv_commands[middle];
         if (order > 0) {
             low = middle + 1;
         } else {

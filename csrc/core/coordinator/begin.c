@@ -95,6 +95,11 @@ static void begin_write(dkv_replica *replica, const dkv_moment *at, write_reques
 
 void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
                            const dkv_request *asked) {
+    dkv_coordinator_begin_hashed(replica, at, to, asked, dkv_request_hash(asked));
+}
+
+void dkv_coordinator_begin_hashed(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                                  const dkv_request *asked, dkv_key_hash hash) {
     if (replica->coordinator->restart.phase > DKV_LEAVE_DRAINS) {
         dkv_coordinator_refuse_leaving(replica, at, to, asked->op);
         return;
@@ -113,7 +118,6 @@ void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
         return;
     }
     if (!dkv_is_settings_key(asked->database, asked->key)) replica->served_ns = at->now_ns;
-    dkv_key_hash hash = dkv_request_hash(asked);
     bool may_touch = replica->caches && asked->op == DKV_OP_GET && !to.link && !to.callee;
     if (may_touch && dkv_touches_apply_to(replica, asked))
         dkv_touches_add(replica, at, asked->database, hash.token);

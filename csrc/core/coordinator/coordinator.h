@@ -44,6 +44,10 @@ void dkv_coordinator_del(dkv_replica *replica);
 void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
                            const dkv_request *asked);
 
+/* The same, for a caller that has the hash of the key. */
+void dkv_coordinator_begin_hashed(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                                  const dkv_request *asked, dkv_key_hash hash);
+
 /* Refuses a request because the node leaves (restart.h, rule 1). */
 void dkv_coordinator_refuse_leaving(dkv_replica *replica, const dkv_moment *at, reply_to to,
                                     dkv_op op);

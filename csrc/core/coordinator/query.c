@@ -50,6 +50,7 @@ typedef struct dkv_query {
     task task;             /* first: a task is cast to its query */
     dkv_callee callee;     /* gets the reply to its get */
     dkv_kept_request kept; /* its key and commands are stored after the struct */
+    dkv_key_hash hash;
     query_phase phase;
     uint64_t line;         /* equal for queries that need the same get */
     unsigned ahead;        /* overlapping gets of the key before its own, up to SINGLE_GETS */
@@ -124,7 +125,7 @@ static void get(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     reply_to to = q->kept.to;
     to.callee = &q->callee;
     q->asked_ns = at->now_ns;
-    dkv_coordinator_begin(replica, at, to, &next);
+    dkv_coordinator_begin_hashed(replica, at, to, &next, q->hash);
 }
 
 static bool needs_same_get(const dkv_request *a, const dkv_request *b) {
@@ -227,8 +228,7 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
     edit->workspace->pages.is_for_query = true;
     reply.err = dkv_edit_commands(replica, at, edit, &q->kept.asked, now, &q->rerun, &answers, &why,
                                   &reply.reason);
-    if (edit->workspace->pages.has_handle)
-        dkv_sweeps_delay(replica, at, dkv_request_hash(&q->kept.asked).token);
+    if (edit->workspace->pages.has_handle) dkv_sweeps_delay(replica, at, q->hash.token);
     if (reply.err) reply.detail = dkv_slice_of(why);
     if (!reply.err) reply.watch = dkv_watch_of(replica, version_of(got), !got->err);
     reply.answers = dkv_buf_slice(&answers);
@@ -292,7 +292,7 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
 /* ---- at a replica ---- */
 
 static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
-    dkv_way way = dkv_forward_find_for_query(replica, at, &q->kept);
+    dkv_way way = dkv_forward_find_for_query(replica, at, &q->kept, q->hash.token);
     int64_t until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
     if (way.kind != DKV_WAY_THERE || until_ns >= q->kept.deadline_ns) return false;
     if (!suspend(replica, q, FORWARDED, until_ns)) return false;
@@ -344,7 +344,8 @@ static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to
     if (!q) return NULL;
     bool has_client = !to.callee || to.callee->stands_for_client;
     *q = (dkv_query){.callee = {get_ended, .stands_for_client = has_client},
-                     .kept = dkv_kept_of(at, to, asked)};
+                     .kept = dkv_kept_of(at, to, asked),
+                     .hash = dkv_request_hash(asked)};
     q->next = q->previous = q;
     uint8_t *bytes = (uint8_t *)(q + 1);
     memcpy(bytes, asked->key.data, key_len);
@@ -352,8 +353,7 @@ static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to
     q->kept.asked.key.data = bytes;
     q->kept.asked.commands.data = bytes + key_len;
     q->kept.asked.level = dkv_request_level(asked);
-    q->line =
-        dkv_request_hash(asked).token + UINT64_C(2) * q->kept.asked.level + !asked->local.wait_ms;
+    q->line = q->hash.token + UINT64_C(2) * q->kept.asked.level + !asked->local.wait_ms;
     q->kept.asked.local.is_spelled_out = false;
     if (dkv_replica_task_add(replica, &q->task, &query_kind)) {
         free(q);

@@ -68,14 +68,14 @@ void dkv_forward_kept(dkv_replica *replica, const dkv_moment *at, const dkv_kept
 /* ---- queries ---- */
 
 dkv_way dkv_forward_find_for_query(dkv_replica *replica, const dkv_moment *at,
-                                   const dkv_kept_request *kept) {
+                                   const dkv_kept_request *kept, uint64_t token) {
     const dkv_way here = {.kind = DKV_WAY_HERE};
     const dkv_placement *placement = replica->options.placement;
     if (kept->to.link || !dkv_has(replica->options.features->level, DKV_FEATURE_COMMANDS)) {
         return here;
     }
     dkv_replicas replicas;
-    dkv_placement_find(placement, dkv_request_hash(&kept->asked).token, &replicas);
+    dkv_placement_find(placement, token, &replicas);
     for (unsigned i = 0; i < replicas.n; i++) {
         if (replicas.list[i] == placement->self) return here;
     }

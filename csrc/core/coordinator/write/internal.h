@@ -67,7 +67,7 @@ dkv_way dkv_forward_find_other(const dkv_replica *replica, const dkv_moment *at,
 
 /* HERE, or THERE: to the first replica with a link. */
 dkv_way dkv_forward_find_for_query(dkv_replica *replica, const dkv_moment *at,
-                                   const dkv_kept_request *kept);
+                                   const dkv_kept_request *kept, uint64_t token);
 
 /* Forwards the write along a way of the kind THERE. */
 void dkv_forward_write(dkv_replica *replica, const dkv_moment *at, write_request *w,
