@@ -16,7 +16,7 @@
 #include "model/request.h"
 #include "store/store.h"
 
-#define TEXT_BYTES 17u /* 16 digits and the end */
+#define TEXT_BYTES 21u /* any uint64_t, and the end */
 
 static int64_t now_ns(clockid_t clock) {
     struct timespec now;

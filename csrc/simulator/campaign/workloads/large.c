@@ -52,7 +52,7 @@ static int add_moves(campaign *c, dkv_buf *list, const char *key, unsigned field
 
 /* Sets two fields that cancel each other out, and expire together. */
 static int add_pair(campaign *c, dkv_buf *list, const char *key) {
-    char name[8], amount[8], ttl_ms[8];
+    char name[16], amount[16], ttl_ms[16];
     snprintf(name, sizeof name, "-p%u", (unsigned)dice(c, PAIRS));
     snprintf(amount, sizeof amount, "-%u", 1 + (unsigned)dice(c, 1000));
     snprintf(ttl_ms, sizeof ttl_ms, "%u", 10u << dice(c, 12));
