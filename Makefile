@@ -210,7 +210,7 @@ lint: clang-packages with-test
 	@echo "running clang's analyzer, without the checks of tests/lint; this takes about 30 CPU minutes"
 	@printf '%s\n' $(filter csrc/%.c node/%.c,$(C_FILES)) | xargs -P2 -n4 sh -c \
 	    'clang-tidy --quiet --checks="-bugprone-*" "$$@" -- \
-	    -std=c11 -D_GNU_SOURCE $(addprefix -I,csrc $(wildcard csrc/*/)) -Ibuild/release/gen \
+	    -std=c2x -D_GNU_SOURCE $(addprefix -I,csrc $(wildcard csrc/*/)) -Ibuild/release/gen \
 	    -isystem /usr/include/lua5.1 $(PY_FLAGS)' sh
 
 format: test-packages with-format

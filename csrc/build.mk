@@ -46,7 +46,8 @@ $(OUT)/obj/csrc/shell/%.o: SEES := common commands core net shell
 $(OUT)/obj/csrc/simulator/%.o: SEES := common commands core simulator
 
 WARNINGS := -Wall -Wextra -Wshadow -Wconversion $(if $(WERROR),-Werror)
-CFLAGS_ALL := -std=c11 -D_GNU_SOURCE $(OPT) -fPIC -fvisibility=hidden -fno-strict-aliasing \
+# The language is C23. Debian 12's GCC and clang know it only as c2x, which later ones accept too.
+CFLAGS_ALL := -std=c2x -D_GNU_SOURCE $(OPT) -fPIC -fvisibility=hidden -fno-strict-aliasing \
     -MMD -MP -I$(OUT)/gen $(WARNINGS) \
     $(if $(SAN),-fsanitize=$(SAN) -fno-omit-frame-pointer -fno-sanitize-recover=all) \
     $(if $(PLANT),-DDKV_PLANTS) $(CFLAGS) $(GRPC_CFLAGS)

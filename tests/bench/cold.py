@@ -39,7 +39,7 @@ def slow_disk(delay_us: int) -> Iterator[Path]:
     """
     with tempfile.TemporaryDirectory(prefix="dkv-cold-") as directory:
         library, count = Path(directory, "slow_disk.so"), Path(directory, "count")
-        compiler = ["cc", "-std=c11", "-D_GNU_SOURCE", "-O2", "-shared", "-fPIC"]
+        compiler = ["cc", "-std=c2x", "-D_GNU_SOURCE", "-O2", "-shared", "-fPIC"]
         subprocess.run([*compiler, "-o", library, SOURCE, "-ldl"], check=True)
         count.write_bytes(bytes(8))
         settings = {

@@ -54,7 +54,7 @@ def test_c_code_is_formatted_by_clang_format():
 
 def tidy(files):
     gen = support.make("gcc", "gen") / "gen"
-    flags = ["-std=c11", "-D_GNU_SOURCE", "-DPy_LIMITED_API=0x030B0000", f"-I{gen}"]
+    flags = ["-std=c2x", "-D_GNU_SOURCE", "-DPy_LIMITED_API=0x030B0000", f"-I{gen}"]
     flags += [f"-I{root}" for root in INCLUDE_ROOTS]
     flags += ["-isystem", sysconfig.get_path("include")]
     files = [file for file in files if file.stem not in UNTIDY]
