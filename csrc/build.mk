@@ -46,9 +46,13 @@ $(OUT)/obj/csrc/shell/%.o: SEES := common commands core net shell
 $(OUT)/obj/csrc/simulator/%.o: SEES := common commands core simulator
 
 WARNINGS := -Wall -Wextra -Wshadow -Wconversion $(if $(WERROR),-Werror)
+# Since GCC 15, an initializer may leave the rest of a union undefined. Messages and requests are
+# unions whose unnamed fields must be zero.
+ZERO_UNIONS := $(shell $(CC) -fzero-init-padding-bits=all -Werror -E -x c /dev/null \
+    >/dev/null 2>&1 && echo -fzero-init-padding-bits=all)
 # The language is C23. Debian 12's GCC and clang know it only as c2x, which later ones accept too.
 CFLAGS_ALL := -std=c2x -D_GNU_SOURCE $(OPT) -fPIC -fvisibility=hidden -fno-strict-aliasing \
-    -MMD -MP -I$(OUT)/gen $(WARNINGS) \
+    $(ZERO_UNIONS) -MMD -MP -I$(OUT)/gen $(WARNINGS) \
     $(if $(SAN),-fsanitize=$(SAN) -fno-omit-frame-pointer -fno-sanitize-recover=all) \
     $(if $(PLANT),-DDKV_PLANTS) $(CFLAGS) $(GRPC_CFLAGS)
 LDFLAGS_ALL := $(if $(SAN),-fsanitize=$(SAN)) $(LDFLAGS)
