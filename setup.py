@@ -159,6 +159,12 @@ class BuildWithMake(build_ext):
         self.warn("dkv is installed without the page of `dkv play`; see the messages above")
         return False
 
+    def get_ext_filename(self, fullname: str) -> str:
+        """Python 3.15 would add the platform to the name, which earlier versions do not find."""
+        if STABLE:
+            return f"{Path(*fullname.split('.'))}.abi3.so"
+        return super().get_ext_filename(fullname)
+
     def build_extension(self, ext: Extension) -> None:
         name = ext.name.rpartition(".")[2]
         copy(self.out / f"py/{name}.abi3.so", Path(self.get_ext_fullpath(ext.name)))
