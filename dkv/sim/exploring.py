@@ -105,18 +105,23 @@ def explore(
 
 @contextlib.contextmanager
 def _prepared() -> Iterator[None]:
-    """Hides the event loop of a notebook, so that programs can run their own."""
+    """Hides the event loop and the task of a notebook, so that programs can run their own."""
     import asyncio
 
     from dkv.sim._entering import WRAPPERS
 
     loop = asyncio._get_running_loop()
+    task = asyncio.current_task() if loop else None  # since Python 3.14, a thread has only one
     WRAPPERS.hold()  # once, instead of for each world
     try:
+        if loop and task:
+            asyncio._leave_task(loop, task)
         asyncio._set_running_loop(None)
         yield
     finally:
         asyncio._set_running_loop(loop)
+        if loop and task:
+            asyncio._enter_task(loop, task)
         WRAPPERS.release()
 
 
