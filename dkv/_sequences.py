@@ -1,12 +1,18 @@
 """The arguments and results of calls that take many keys."""
 
 import sys
-from typing import Any, TypeVar
+from typing import Any, AnyStr, TypeVar
 
 Item = TypeVar("Item")
 
 _WHOLE_MAX = 10  # results that are displayed in full
 _SHOWN, _WIDTH = 3, 120
+
+
+def common_length(first: AnyStr, second: AnyStr) -> int:
+    """The length of their longest common prefix."""
+    shorter = min(len(first), len(second))
+    return next((place for place in range(shorter) if first[place] != second[place]), shorter)
 
 
 def is_table(data: object) -> bool:

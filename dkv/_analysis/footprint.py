@@ -5,13 +5,13 @@ tests/cluster/test_predictions.py compares the results with real nodes.
 """
 
 import itertools
-from os.path import commonprefix
 
 import numpy as np
 
 from dkv._admin.room import INDEX_ENTRY_BYTES
 from dkv._analysis.keyset import Array, KeySet
 from dkv._client.encoding import VALUE_MAX, Type
+from dkv._sequences import common_length
 
 FLAT_MAX = 4096
 """A larger collection is cut into pages."""
@@ -48,5 +48,5 @@ def _pages(size: Array, kind: Array, items: Array) -> Array:
 def _listed_bytes(keys: KeySet) -> int:
     """A key list omits what a key shares with its predecessor. Ring order gives a fair sample."""
     names = sorted(map(keys.name, range(min(len(keys), _LIST_KEYS))))
-    shared = sum(len(commonprefix(pair)) for pair in itertools.pairwise(names))  # noqa: RUF071
+    shared = sum(itertools.starmap(common_length, itertools.pairwise(names)))
     return 2 + round((sum(map(len, names)) - shared) / max(1, len(names)))

@@ -13,6 +13,7 @@ from typing import Any
 
 from dkv._backup.extra import library
 from dkv._backup.retrying import NEVER_REACHED, retried
+from dkv._sequences import common_length
 
 CONNECTIONS = 16
 DELETIONS_MAX = 1000
@@ -199,7 +200,7 @@ class S3:
     def files(self, folder: str, after: str = "", before: str = "~") -> dict[str, int]:
         """Takes one request for each thousand files."""
         prefix = f"{self._prefix}{folder}/"
-        shared = prefix + os.path.commonprefix([after, before])  # noqa: RUF071
+        shared = prefix + after[: common_length(after, before)]
         start = {"StartAfter": prefix + after} if prefix + after > shared else {}
         listed = self._listed(shared, "Contents", is_bulk=True, **start)
         pairs = ((one["Key"][len(prefix) :], one["Size"]) for one in listed)
