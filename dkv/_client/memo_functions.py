@@ -41,6 +41,7 @@ from types import (
 )
 from typing import Any, NamedTuple
 
+from dkv._client.memo_annotations import annotated_names
 from dkv._client.memo_values import Describer, digest, extra_attributes
 from dkv.errors import InvalidArgumentError
 
@@ -172,7 +173,7 @@ def _attributes_of(function: Any) -> dict[str, Any]:
 @functools.lru_cache(maxsize=1024)
 def _may_capture(kind: type) -> bool:
     """Whether a function has defined this class with members that could differ in each call."""
-    fields = {*getattr(kind, "__annotations__", ()), *getattr(kind, "__members__", ())}
+    fields = {*annotated_names(kind), *getattr(kind, "__members__", ())}
     names = {
         name for base in kind.__mro__ if "<locals>" in base.__qualname__ for name in vars(base)
     }

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
+from dkv._client.memo_annotations import signature_of
 from dkv._client.memo_functions import variables_of
 from dkv._client.typed_json import TypedJson
 from dkv.codecs import AnyCodec, codec_of, decoded
@@ -29,7 +30,7 @@ class ResultCodec:
     def __init__(self, function: Callable[..., Any], codec: AnyCodec) -> None:
         self._function, self._codec = function, codec_of(codec)
         self._typed = self._codec if isinstance(self._codec, TypedJson) else None
-        is_annotated = inspect.signature(function).return_annotation is not inspect.Signature.empty
+        is_annotated = signature_of(function).return_annotation is not inspect.Signature.empty
         self.may_be_plain = self._typed is None
         self.may_be_typed = self._typed is not None or (codec == "json" and is_annotated)
 
@@ -61,7 +62,7 @@ class ResultCodec:
 
 def _return_type(function: Callable[..., Any]) -> Any:
     """Evaluates no other annotation: those may name what only type checkers import."""
-    annotation = inspect.signature(function).return_annotation
+    annotation = signature_of(function).return_annotation
     inner = inspect.unwrap(getattr(function, "func", function))  # of a partial
     inner = inner if inspect.isroutine(inner) else type(inner).__call__
     scopes = (inner.__globals__, variables_of(inner)) if hasattr(inner, "__code__") else ({}, {})

@@ -15,6 +15,7 @@ from types import FunctionType, NoneType
 from typing import Any, ParamSpec, Protocol, TypeVar
 
 from dkv._client.drivers import ASYNC, BLOCKING, Driver, complete
+from dkv._client.memo_annotations import signature_of
 from dkv._client.memo_entries import Entry, OwnedEntry
 from dkv._client.memo_functions import Identity, Owner, OwnerChangedError, Term, found_by_name
 from dkv._client.memo_proxies import Function
@@ -110,7 +111,7 @@ class _Memo:
 
     @functools.cached_property
     def signature(self) -> inspect.Signature:
-        return inspect.signature(self.function)
+        return signature_of(self.function)
 
     def is_in_class(self) -> bool:
         """Whether its `def` is in the body of a class."""

@@ -84,7 +84,8 @@ class TypedJson:
 
 def _mend_dataclasses(kind: Any, seen: dict[int, Any]) -> None:
     """cloudpickle carries a script's dataclass to a worker, and back, with a copy of
-    `dataclasses.MISSING`. Pydantic would take that copy for a default."""
+    `dataclasses.MISSING`. Pydantic would take that copy for a default. Since Python 3.15 it is a
+    `sentinel`, which is never copied, and whose class a real default may have too."""
     if id(kind) in seen:
         return
     seen[id(kind)] = kind
@@ -95,7 +96,7 @@ def _mend_dataclasses(kind: Any, seen: dict[int, Any]) -> None:
         for field in getattr(kind, "__dataclass_fields__", {}).values():
             parts.append(field.type)
             for name in ("default", "default_factory", "kw_only"):
-                if isinstance(getattr(field, name), type(dataclasses.MISSING)):
+                if type(getattr(field, name)).__name__ == "_MISSING_TYPE":
                     setattr(field, name, dataclasses.MISSING)
     for part in parts:
         _mend_dataclasses(part, seen)

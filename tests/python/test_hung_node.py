@@ -366,6 +366,7 @@ ROWS += [(kind, *row) for kind, (_, _, calls) in TABLE.items() for row in calls.
 def test_the_table_has_every_public_method(kind):
     _, others, calls = TABLE[kind]
     methods = {name for name, _ in inspect.getmembers(kind, inspect.isfunction)} - set(dir(object))
+    methods.discard("__annotate_func__")  # Python 3.14 adds it to a class with annotations
     public = {name for name in methods if not name.startswith("_") or name.endswith("__")}
     assert public - {*others.split(), *READS.split()} == {name.split()[0] for name in calls}
 
