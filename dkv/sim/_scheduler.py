@@ -136,6 +136,8 @@ class Scheduler:
         self.native, self.world, seed = world._native, weakref.ref(world), world.seed
         self.random, self.bytes = random.Random(f"random {seed}"), random.Random(f"bytes {seed}")
         """For the program's `random`, and its `os.urandom`."""
+        self.uuids: dict[str, int | None] = {}
+        """What the module `uuid` remembers of the program's previous calls."""
         self.on_end: dict[int, Callable[[], object]] = {}
         """What to do when the operation with this number has ended."""
         self.watchers: list[Callable[[], object]] = []

@@ -75,7 +75,21 @@ def _randomness() -> Iterator[Patch]:
         place = drawn.node if node is None else node
         return uuid.UUID(fields=(*stamp, sequence >> 8, sequence & 0xFF, place), version=1)
 
+    def ordered_uuid(actor: Actor, real: Any, *arguments: Any, **options: Any) -> Any:
+        """The original continues from its previous call, which may have had the real time."""
+        module = vars(uuid)
+        outside = {name: one for name, one in module.items() if name.startswith("_last_")}
+        module.update(actor.scheduler.uuids or dict.fromkeys(outside, 0))
+        try:
+            return real(*arguments, **options)
+        finally:
+            actor.scheduler.uuids = {name: module[name] for name in outside}
+            module.update(outside)
+
     yield uuid, "uuid1", for_actors(uuid1)
+    for name in ("uuid6", "uuid7"):
+        if hasattr(uuid, name):  # since Python 3.14
+            yield uuid, name, for_actors(ordered_uuid)
     yield importlib.import_module("importlib._bootstrap"), "_find_and_load", for_actors(importing)
     yield os, "urandom", drawn("bytes", "randbytes")
     yield random, "_urandom", drawn("bytes", "randbytes")  # for `secrets` and `SystemRandom`
