@@ -242,7 +242,7 @@ def _notes(
         yield "With one copy, the keys of a lost node are gone."
     for name in REQUESTS:
         if name in keys.columns and name not in limits and (total := keys[name].sum()):
-            row = int(keys[name].argmax())
+            row = int(np.argmax(keys[name]))
             if (share := keys[name][row] / total) >= min(0.1, 1 / len(ring.nodes)):
                 yield (
                     f"The hot key {tables.key_text(keys.name(row))} gets {percent(share)} of "

@@ -269,5 +269,5 @@ def _numbers(role: str, cells: Any) -> Array:
     if role == "database":
         is_valid = np.isin(numbers, range(DATABASES))
     if not is_valid.all():
-        raise _CellError(int(is_valid.argmin()))
+        raise _CellError(int(np.argmin(is_valid)))
     return numbers

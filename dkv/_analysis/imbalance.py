@@ -66,7 +66,7 @@ def _scatter(weights: Array, p: float, nodes: int) -> float:
 
 def _explained(layout: Layout, measure: str) -> tuple[Balance, list[Cause]]:
     weights, all_times = layout.keys[measure].astype(float), layout.times(measure)
-    at, total = int(all_times.argmax()), weights.sum()
+    at, total = int(np.argmax(all_times)), weights.sum()
     times, even = float(all_times[at]), layout.even(measure)[at]
     share, fair = layout.by_node(measure, layout.widths)[at], even * total
     is_here = np.repeat((layout.serving(measure) == at).any(axis=1), layout.counts)

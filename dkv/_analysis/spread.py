@@ -78,7 +78,7 @@ def _prefixes(keys: KeySet) -> tuple[dict[bytes, usage._Sum], bool]:
     kept = np.arange(len(examples))
     if len(examples) > usage.PREFIXES_MAX:
         kept = np.union1d(*(highest(one, usage.PREFIXES_MAX // 2) for one in sums[:2]))
-    names = map(keys.prefix, examples[kept])
+    names = map(keys.prefix, examples[kept].tolist())
     found = dict(zip(names, _sums(*(one[kept] for one in sums)), strict=True))
     return found, len(kept) == len(examples)
 
