@@ -9,8 +9,10 @@ from processes import is_running, run_python, wait_until
 import dkv
 
 BEGIN = """
-import os, socket, sys, threading, time
+import os, socket, sys, threading, time, warnings
 import dkv
+
+warnings.filterwarnings("ignore", ".*is multi-threaded", DeprecationWarning)  # from Python 3.12 on
 
 address, directory = sys.argv[1:]
 
