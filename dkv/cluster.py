@@ -698,7 +698,7 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
                 for other in self.nodes:
                     self._running(other)
                 self._site.check_restart(nodes if len(waiting) == len(nodes) else waiting[:1])
-                _restart.wait(client, timeout)
+                _restart.wait(client, timeout, stopping=waiting)
                 group = self._next_to_restart(client, waiting)
                 with self._switched(group) if switches else contextlib.nullcontext():
                     self._restart_group(group, timeout)

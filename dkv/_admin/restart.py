@@ -68,6 +68,14 @@ def obstacles(answers: Answers, node: str | None = None) -> dict[str, str]:
     return found
 
 
+def full_nodes(answers: Answers, stopping: Collection[str]) -> dict[str, str]:
+    """A full node misses writes, so it can only take over from nodes that are full too."""
+    has_room = {node: not one.get("full") for node, one in answers.items() if one}
+    if not any(map(has_room.get, stopping)):
+        return {}
+    return {node: "has a full disk" for node in has_room if not has_room[node]}
+
+
 def unconnected(
     status: Answers,
     expected: Collection[str],
@@ -113,15 +121,23 @@ def remarks(status: "NodeStatus | None", replication: int) -> Iterator[str]:
 
 
 def wait(
-    client: "Client", timeout: float, only: str | None = None, *, without: Collection[str] = ()
+    client: "Client",
+    timeout: float,
+    only: str | None = None,
+    *,
+    without: Collection[str] = (),
+    stopping: Collection[str] = (),
 ) -> None:
-    """Waits until no node is an obstacle, or the node `only` is none. `without` doesn't count."""
+    """Waits until no node is an obstacle, or the node `only` is none. `without` doesn't count.
+
+    `stopping` has the nodes that the caller is going to stop.
+    """
     deadline, pause = time.monotonic() + timeout, POLL_S
     while True:
         answers = client.status(timeout=STATUS_TIMEOUT_S)
         found = obstacles({node: one for node, one in answers.items() if node not in without})
         found = {node: what for node, what in found.items() if only in (None, node)}
-        if not found:
+        if not (found := full_nodes(answers, stopping) | found):
             return
         if time.monotonic() > deadline:
             raise TimeoutError(f"after {timeout:g} s, {describe(found)}", nodes=tuple(found))

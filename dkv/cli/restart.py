@@ -20,9 +20,9 @@ def restart_command(check: bool, node: str | None, connect: str | None, timeout:
     when it is safe, beginning with those that are down or hang. Requests that need a node wait
     meanwhile. With systemd, the nodes of a machine restart together.
 
-    It is safe if all other nodes answer, reach each other and have caught up. --check only tests
-    that, and has the exit status 3 if not. Then restart the node yourself, for example with
-    `systemctl restart dkv-node`.
+    It is safe if all other nodes answer, reach each other, have caught up and have room on their
+    disks. --check only tests that for one node's id, and has the exit status 3 if not. Then restart
+    the node yourself, for example with `systemctl restart dkv-node`.
     """
     if not check and given_directory():
         with attached() as cluster:
@@ -42,8 +42,10 @@ def restart_command(check: bool, node: str | None, connect: str | None, timeout:
         answers = restart.survey(client)
         replication = client.ring.replication
     if node not in answers:
-        raise InvalidArgumentError(f"there is no node {node!r}: `dkv ring` lists the nodes")
-    if found := restart.obstacles(answers, node):
+        raise InvalidArgumentError(
+            f"there is no node {node!r}: --check takes a node's id, and `dkv ring` lists those"
+        )
+    if found := restart.full_nodes(answers, [node]) | restart.obstacles(answers, node):
         raise UnavailableError(
             f"do not stop {node} now: {restart.describe(found)}", nodes=tuple(found)
         )

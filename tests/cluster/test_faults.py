@@ -17,10 +17,11 @@ from datetime import timedelta
 from functools import partial
 
 import pytest
+from click.testing import CliRunner
 from processes import PATIENCE_S, wait_for_success, wait_until
 
 import dkv
-from dkv import errors, node_program
+from dkv import cli, errors, node_program
 from dkv._cluster import faults
 from dkv.sim import LogNormal
 
@@ -201,6 +202,26 @@ def test_a_change_that_waits_for_a_full_member_warns_and_goes_on(monkeypatch):
         monkeypatch.setattr("dkv._admin.room.check", lambda uses: cluster.fill_disk("n1"))
         cluster.remove("n2")
     assert len(heard) == 1 and "the disk of node n1 is full" in heard[0]
+
+
+def test_only_a_full_node_restarts_beside_a_full_node():
+    def check(node):
+        return CliRunner().invoke(
+            cli.main, ["restart", "--check", node, "--connect", cluster.address("n1")]
+        )
+
+    with dkv.Cluster(3) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        cluster.fill_disk("n2")
+        wait_until(lambda: client.status()["n2"].full, "n2 notices its disk")
+        wait_until(lambda: check("n2").exit_code == 0, "n2 may stop")
+        refused = check("n1")
+        assert refused.exit_code == 3 and "n2 has a full disk" in refused.output
+        pids = [*map(cluster.pid, cluster.nodes)]
+        with pytest.raises(dkv.TimeoutError, match="n2 has a full disk"):
+            cluster.rolling_restart(timeout=0.1)
+        assert [*map(cluster.pid, cluster.nodes)] == pids
+        cluster.free_disk("n2")
+        wait_until(lambda: check("n1").exit_code == 0, "n1 may stop")
 
 
 def test_a_restart_that_waits_for_a_full_node_names_the_cause():
