@@ -479,9 +479,11 @@ class Machines(Deployment):
     def _free_slot(self, machine: str, near: Sequence[Remote]) -> int:
         """`near` has the nodes that are on the machine."""
         if len(near) >= (most := max(self.nodes_per_machine, self._allowed)):
+            other = near[0].place.machine
+            alias = "" if other == machine else f", which is the same machine as {other},"
             raise InvalidArgumentError(
                 f"systemd runs {'one node' if most == 1 else f'{most} nodes'} on each machine, and "
-                f"{machine} has {', '.join(one.id for one in near)}: `dkv deploy "
+                f"{machine}{alias} has {', '.join(one.id for one in near)}: `dkv deploy "
                 "--nodes-per-machine` and `Cluster.resize` can raise that number"
             )
         taken = {one.place.slot for one in near}

@@ -72,7 +72,8 @@ def add(machine: str, zone: str, moves: bool) -> None:
             _move_old_data(cluster, machine)
         there = site.nodes_on(machine)
         if members := [id for id in there if id in cluster.nodes and id not in site.unfinished]:
-            cluster._start_ended(members)
+            if not cluster._start_ended(members):
+                click.echo(f"{machine} is already in the cluster, and running")
             cluster._send_files()
             cluster._update_backup()
             site.check_complete()

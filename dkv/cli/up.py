@@ -17,6 +17,7 @@ from dkv import running
 from dkv._cluster.site import description_in
 from dkv._cluster.visits import take_down
 from dkv._commands import CONNECT_EXAMPLE, latest
+from dkv._views.roster import natural
 from dkv.cli.attendant import Attendant, start_command
 from dkv.cli.common import (
     console,
@@ -170,7 +171,7 @@ def print_nodes(cluster: Cluster) -> list[str]:
     for title in ("machine", "address", "client port", "state"):
         table.add_column(title)
     states = {node: cluster.state(node) for node in cluster.nodes}
-    for node in cluster.nodes:
+    for node in sorted(cluster.nodes, key=natural):
         cells = cluster.machine(node), cluster.address(node), cluster.plain_address(node)
         table.add_node(node, *(Text(str(cell)) for cell in cells), states[node])
     console().print(table)

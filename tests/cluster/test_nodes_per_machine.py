@@ -113,7 +113,10 @@ def test_a_cluster_gets_a_second_node_on_each_machine(network):
     with dkv.Cluster.attach("prod") as cluster:
         with pytest.raises(dkv.InvalidArgumentError, match="one node on each machine"):
             cluster.add(zone="a")
+        with pytest.raises(dkv.InvalidArgumentError, match="the same machine as db1"):
+            cluster.add(machine="10.0.0.1", zone="a")
         cluster.configure(limits={"index_memory": 100 * MIB})
+    assert "db1 is already in the cluster" in run("machine add db1")
 
     (line,) = (text for text in blocks("docs/deploy.md", "sh") if "--nodes-per-machine" in text)
     run(line.removeprefix("dkv "))
