@@ -10,7 +10,7 @@ TOP_LEVEL = {
     *("csrc", "dkv", "docs", "node", "notebooks", "proto", "tests", "setup.py", "pyproject.toml"),
     *("README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"),
     *("LICENSE", "MANIFEST.in", "Makefile"),
-    *(".ci", ".clang-format", ".clang-tidy", ".gitignore"),
+    *(".ci", ".clang-format", ".clang-tidy", ".gitignore", ".python-version"),
 }
 SOURCES = ("*.c", "*.h", "*.py", "*.pyi", "*.proto", "*.mk", "*.sh", "Makefile")
 
