@@ -13,6 +13,9 @@ if TYPE_CHECKING:
     from dkv.plan import Change
     from dkv.results import NodeStatus
 
+NO_ANSWER = "does not answer"
+"""A reason in `Change.waits_for`."""
+
 STEPS = {
     1: "new nodes connect to the others",
     2: "keys are copied to their new nodes",

@@ -14,7 +14,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from dkv._admin import room
+from dkv._admin.waits import NO_ANSWER
 from dkv._cluster.machines import Machines
+from dkv._cluster.remote import Remote
 from dkv._cluster.runner import Runner
 from dkv._cluster.site import Call, Site
 from dkv._placement import warn_of_missing_zones
@@ -30,6 +32,7 @@ if TYPE_CHECKING:
 STATUS_TIMEOUT_S = 2.0
 ENDED_S = 10.0  # after a new node has been down for this long, the cluster stops waiting for it
 FULL_S = 10.0  # the same for a full disk or index
+SILENT_S = 10.0  # after a node on another machine has not answered for this long, dkv warns
 REPORT_S = 10.0  # a new node that has not reported its room by then joins unchecked
 REPORTS_LEVEL = 6  # programs without this feature level pass no reports on
 ROOM = "a node needs 4.5 segments of free space, by default 288 MiB"
@@ -196,6 +199,8 @@ class Membership:
         successors = {call.replaced: new for call, new in pairs if call.replaced is not None}
         with_data = {id for id in ids if self._processes[id].has_data()}
         try:
+            if isinstance(self._site, Machines):  # puts would fail if a firewall hid a new member
+                self._site.each(Remote.check_port, [self._site.processes[id] for id in ids])
             self._start([self._processes[id] for id in ids if self._is_down(id)])
             for id in ids:
                 self._note("add", id)
@@ -387,13 +392,33 @@ class Membership:
     def _apply(self, plan: Plan, new: Collection[str]) -> None:
         plan.apply(progress=self._watcher(new), force=True)  # `change` has made the checks
 
+    def _silence_warner(self) -> Callable[[Change], None]:
+        """Says once what to do if a change keeps waiting for the same silent nodes."""
+        waited_for: list[str] = []
+        due = math.inf
+
+        def check(change: Change) -> None:
+            nonlocal waited_for, due
+            silent = [id for id, reason in change.waits_for.items() if reason == NO_ANSWER]
+            if silent != waited_for:
+                waited_for, due = silent, time.monotonic() + SILENT_S
+            elif silent and time.monotonic() > due:
+                names = ", ".join(str(self._processes.get(id, id)) for id in silent)
+                warn(" ".join([f"the change waits for an answer from {names}.", *change.advice]))
+                due = math.inf
+
+        return check
+
     def _watcher(self, new: Collection[str]) -> Callable[[Change], None]:
-        """Follows a change. Gives up if a new node stays down or full; warns of other full ones."""
+        """Follows a change. Gives up if a new node stays down or full; warns of other such ones."""
+        warn_of_silence = self._silence_warner()
         ended_at: dict[str, float] = {}
         full_at: dict[tuple[str, str], float] = {}
 
         def check_nodes(change: Change) -> None:
             nonlocal ended_at, full_at
+            if isinstance(self._site, Machines):  # local nodes are stopped on purpose
+                warn_of_silence(change)
             now = time.monotonic()
             full = [("disk", id) for id in change.full]
             full += [("index", id) for id in change.index_full]

@@ -16,6 +16,7 @@ import base64
 import contextlib
 import re
 import signal
+import socket
 import threading
 import time
 from collections.abc import Callable
@@ -420,13 +421,28 @@ class Remote(Runner):
             self._blocked_since = self._blocked_since or time.monotonic()
             if time.monotonic() > self._blocked_since + BLOCKED_S:
                 self._blocked_since = None
-                raise UnavailableError(
-                    f"{self} is running, but this computer cannot reach {self.address}: open the "
-                    "ports in the firewall, or name another address for the machine, as in "
-                    f"'{self.shell.destination}=10.0.0.1'",
-                    nodes=(self.id,),
-                )
+                raise self._blocked(f"{self} is running, but")
         return False
+
+    def check_port(self) -> None:
+        """Raises `UnavailableError` if a firewall drops connections to a new node.
+
+        The node listens only when it is a member. Until then, its machine refuses connections.
+        """
+        try:
+            socket.create_connection((self.host, self.port), BLOCKED_S).close()
+        except ConnectionRefusedError:
+            pass
+        except OSError as error:
+            raise self._blocked(f"{self} was not added, because") from error
+
+    def _blocked(self, beginning: str) -> UnavailableError:
+        return UnavailableError(
+            f"{beginning} this computer cannot reach {self.address}: open the ports in the "
+            "firewall, or name another address for the machine, as in "
+            f"'{self.shell.destination}=10.0.0.1'",
+            nodes=(self.id,),
+        )
 
     def send(self, number: signal.Signals) -> None:
         self._run(_signal(number))

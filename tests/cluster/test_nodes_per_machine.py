@@ -20,7 +20,7 @@ from processes import PATIENCE_S, wait_for_success
 import dkv
 import support
 from dkv import node_program
-from dkv._cluster import backup_service, colocation, service
+from dkv._cluster import backup_service, colocation, membership, remote, service
 
 MIB = 1 << 20
 THREE = ["db1", "db2", "db3"]
@@ -240,6 +240,39 @@ def test_upgrades_and_repairs_go_by_machine(network):
     run("machine add db2")
     assert layout()["db2"] == ["n2", "n5"]
     run("verify --timeout 60")
+
+
+@pytest.mark.long
+@in_network(3)
+def test_a_closed_port_is_reported_before_the_cluster_changes(network):
+    _, db2, _ = deploy(network, "db1 db2 db3")
+    remote.BLOCKED_S = 0.1
+    db2.shell("ip rule add ipproto 6 sport 7002 blackhole")
+    assert "cannot reach 10.0.0.2:7002: open the" in run("deploy prod --nodes-per-machine 2", 3)
+    store()
+    assert layout() == {"db1": ["n1"], "db2": ["n2"], "db3": ["n3"]}
+    db2.shell("ip rule del ipproto 6 sport 7002 blackhole")
+    run("deploy prod --nodes-per-machine 2")
+    assert layout()["db2"] == ["n2", "n5"]
+
+
+@pytest.mark.long
+@in_network(4)
+def test_a_change_says_which_machine_it_waits_for(network):
+    def pause_first(*arguments):
+        cluster.pause("n3")
+        apply(*arguments)
+
+    def resume(text):
+        heard.append(text)
+        cluster.resume("n3")
+
+    deploy(network, "db1 db2 db3")
+    heard, apply = [], membership.Membership._apply
+    membership.Membership._apply, membership.warn, membership.SILENT_S = pause_first, resume, 0
+    with dkv.Cluster.attach("prod") as cluster:
+        cluster.add(machine="db4")
+    assert "waits for an answer from node n3 on db3" in heard[0] and "dkv declare-lost" in heard[0]
 
 
 @pytest.mark.release
