@@ -79,7 +79,7 @@ look() {
     pid= state= status=
     is_mine || return 0
     pid=$(shown MainPID)
-    probe "$pid"
+    probe "${pid:-0}"
     [ -z "$state" ] || return 0
     pid=
     case $(shown ExecMainCode) in
