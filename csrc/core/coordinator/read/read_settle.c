@@ -36,7 +36,8 @@ static bool has_met_earlier_release(const dkv_replica *replica, const read_reque
 /* The places of the replicas that lack the record, and may hold leases. */
 static unsigned find_awaited(const dkv_replica *replica, const dkv_moment *at,
                              const read_request *q) {
-    unsigned places = dkv_grants_holders(replica, at, &q->r, q->version) & ~q->settling.having;
+    unsigned places =
+        dkv_grants_holders(replica, at, &q->r, q->version) & ~(unsigned)q->settling.having;
     if (!places || dkv_grants_are_known(replica, &q->r)) return places;
     return has_met_earlier_release(replica, q) || DKV_PLANTED(SHOW_AT_OUTSIDER) ? 0 : places;
 }
