@@ -219,7 +219,7 @@ SYSTEMCTL = """
         mkdir -p "/var/lib/$(sed -n s/^StateDirectory=//p $unit)"
         eval "$(sed -n s/^ExecStartPre=//p $unit)" >>"/run/journal$slot" 2>&1 || exit 1
         eval "exec setsid $(sed -n s/^ExecStart=//p $unit)" >>"/run/journal$slot" 2>&1 &
-        echo $! >"/run/pid$slot" ;;
+        echo $! >"/run/next$slot"; mv "/run/next$slot" "/run/pid$slot" ;;
     *stop*) [ "$pid" = 0 ] || kill "$pid" 2>/dev/null || : ;;
     esac
 """
