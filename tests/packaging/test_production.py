@@ -164,7 +164,8 @@ listen s3
 def test_the_backup_survives_routine_work(option, wheel, tmp_path):
     real_s3.program()
     packages = tmp_path / "shared/packages"
-    subprocess.run([*PIP, "download", "--dest", packages, f"{wheel}[backup]"], check=True)
+    pip = [*PIP, "--python", "/usr/bin/python3"]  # that of the machines
+    subprocess.run([*pip, "download", "--dest", packages, f"{wheel}[backup]"], check=True)
     with zipfile.ZipFile(shutil.copy(wheel, tmp_path), "w") as new, zipfile.ZipFile(wheel) as old:
         for entry in old.infolist():  # stands for the next version
             new.writestr(entry, old.read(entry) + b"\n" * entry.filename.endswith("/dkv-node"))

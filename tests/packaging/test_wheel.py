@@ -164,7 +164,7 @@ def requirements_of(name: str) -> set[str]:
 def environment(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A new environment with the wheel. Its requirements are copied, as there may be no network."""
     directory = tmp_path_factory.mktemp("environment")
-    run(sys.executable, "-m", "venv", "--without-pip", directory)
+    run(Path(sys.executable).resolve(), "-m", "venv", "--without-pip", directory)  # see `machine`
     site = next(directory.glob("lib/python*/site-packages"))
     for name in requirements_of("dkv"):
         for file in distribution(name).files or []:
@@ -197,13 +197,13 @@ def elf_files(environment: Path) -> list[Path]:
 
 
 def libraries_of_python() -> dict[str, Path]:
-    modules = Path(sysconfig.get_path("stdlib")).glob("lib-dynload/*.so")
+    modules = Path(sysconfig.get_path("stdlib")).resolve().glob("lib-dynload/*.so")
     return libraries_of([Path(sys.executable).resolve(), *modules])
 
 
 @pytest.fixture
 def machine(environment: Path, tmp_path: Path) -> Path:
-    """A root directory with Python and the C library."""
+    """A root directory with Python and the C library, but no link that leads to them."""
     root = tmp_path / "root"
     libraries = libraries_of_python() | libraries_of(elf_files(environment))
     for path in [*libraries.values(), Path(sys.executable).resolve()]:
@@ -217,7 +217,7 @@ def machine(environment: Path, tmp_path: Path) -> Path:
 
 def run_on(machine: Path, environment: Path, script: str) -> subprocess.CompletedProcess[str]:
     """Runs a Python script in `environment`, with `machine` as the root directory."""
-    stdlib = sysconfig.get_path("stdlib")
+    stdlib = Path(sysconfig.get_path("stdlib")).resolve()
     places = ["/dev", "/proc", stdlib, str(environment)]
     mounts = [f'mkdir -p "{machine}{place}"' for place in places]
     mounts += [f'mount --rbind "{place}" "{machine}{place}"' for place in places]
