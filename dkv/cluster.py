@@ -607,6 +607,7 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
         """Restarts all nodes, one after the other, each when all others have caught up.
 
         With systemd, the nodes of a machine restart together, unless they hold the same keys.
+        Nodes with a full disk go first, because the others wait while one of them lacks writes.
 
         Raises `TimeoutError` if this takes more than `timeout` seconds for one node, and
         `PreconditionError` if a node is not running. Then it stops no further node.
@@ -692,13 +693,13 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
     def _restart_each(
         self, nodes: Sequence[str], timeout: float, *, switches: bool = False
     ) -> None:
-        waiting = list(nodes)
         with self.client() as client:
+            waiting = _restart.full_first(client, nodes)
             while waiting:
                 for other in self.nodes:
                     self._running(other)
                 self._site.check_restart(nodes if len(waiting) == len(nodes) else waiting[:1])
-                _restart.wait(client, timeout, stopping=waiting)
+                _restart.wait(client, timeout, stopping=waiting[:1])
                 group = self._next_to_restart(client, waiting)
                 with self._switched(group) if switches else contextlib.nullcontext():
                     self._restart_group(group, timeout)

@@ -1,7 +1,7 @@
 """Whether a node may be stopped now, for `dkv restart --check` and `Cluster.rolling_restart`."""
 
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from dkv.errors import TimeoutError
@@ -69,11 +69,22 @@ def obstacles(answers: Answers, node: str | None = None) -> dict[str, str]:
 
 
 def full_nodes(answers: Answers, stopping: Collection[str]) -> dict[str, str]:
-    """A full node misses writes, so it can only take over from nodes that are full too."""
-    has_room = {node: not one.get("full") for node, one in answers.items() if one}
-    if not any(map(has_room.get, stopping)):
+    """The full nodes that lack writes. They can only take over from nodes that are full too."""
+    present = {node: one for node, one in answers.items() if one}
+    if all(present[node].get("full") for node in stopping if node in present):
         return {}
-    return {node: "has a full disk" for node in has_room if not has_room[node]}
+    return {
+        node: "lacks writes, because its disk is full"
+        for node, one in present.items()
+        if one.get("full") and one.get("dirty")
+    }
+
+
+def full_first(client: "Client", nodes: Iterable[str]) -> list[str]:
+    """The others may have to wait for a full node, which a new setting or version may cure."""
+    answers = client.status(timeout=STATUS_TIMEOUT_S)
+    full = {node for node, one in answers.items() if one and one.get("full")}
+    return sorted(nodes, key=lambda node: node not in full)
 
 
 def unconnected(
@@ -130,7 +141,7 @@ def wait(
 ) -> None:
     """Waits until no node is an obstacle, or the node `only` is none. `without` doesn't count.
 
-    `stopping` has the nodes that the caller is going to stop.
+    `stopping` has the nodes that the caller is about to stop.
     """
     deadline, pause = time.monotonic() + timeout, POLL_S
     while True:

@@ -404,7 +404,9 @@ class Membership:
                 waited_for, due = silent, time.monotonic() + SILENT_S
             elif silent and time.monotonic() > due:
                 names = ", ".join(str(self._processes.get(id, id)) for id in silent)
-                warn(" ".join([f"the change waits for an answer from {names}.", *change.advice]))
+                is_new = change.step == 1 and set(silent) <= set(change.adds)
+                advice = ["Check the firewall, or run `dkv cancel`."] if is_new else change.advice
+                warn(" ".join([f"the change waits for an answer from {names}.", *advice]))
                 due = math.inf
 
         return check

@@ -434,7 +434,7 @@ class Remote(Runner):
         except ConnectionRefusedError:
             pass
         except OSError as error:
-            raise self._blocked(f"{self} was not added, because") from error
+            raise self._blocked(f"{self} cannot join, because") from error
 
     def _blocked(self, beginning: str) -> UnavailableError:
         return UnavailableError(

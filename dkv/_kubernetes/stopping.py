@@ -104,7 +104,7 @@ class _Hook:
         earlier = terminating[: terminating.index(name)] if name in terminating else terminating
         if first := next((node for node in earlier if node in answers), None):
             return f"{first} stops first"
-        if obstacles := restart.full_nodes(answers, [name]) | restart.obstacles(answers, name):
+        if obstacles := restart.obstacles(answers, name):
             return restart.describe(obstacles)
         for node, status in answers.items():
             if node != name and status and status.uptime_ms < 1000 * self._pod.pause_s:

@@ -204,7 +204,7 @@ def test_a_change_that_waits_for_a_full_member_warns_and_goes_on(monkeypatch):
     assert len(heard) == 1 and "the disk of node n1 is full" in heard[0]
 
 
-def test_only_a_full_node_restarts_beside_a_full_node():
+def test_no_node_with_room_restarts_while_a_full_one_lacks_writes():
     def check(node):
         return CliRunner().invoke(
             cli.main, ["restart", "--check", node, "--connect", cluster.address("n1")]
@@ -213,13 +213,18 @@ def test_only_a_full_node_restarts_beside_a_full_node():
     with dkv.Cluster(3) as cluster, cluster.client(timeout=PATIENCE_S) as client:
         cluster.fill_disk("n2")
         wait_until(lambda: client.status()["n2"].full, "n2 notices its disk")
+        wait_until(lambda: check("n1").exit_code == 0, "n1 may stop")
+        client.put("missed", b"value", write="quorum")
+        wait_until(lambda: client.status()["n2"].dirty, "n2 notices the write")
         wait_until(lambda: check("n2").exit_code == 0, "n2 may stop")
         refused = check("n1")
-        assert refused.exit_code == 3 and "n2 has a full disk" in refused.output
-        pids = [*map(cluster.pid, cluster.nodes)]
-        with pytest.raises(dkv.TimeoutError, match="n2 has a full disk"):
+        assert refused.exit_code == 3 and "n2 lacks writes" in refused.output
+        pids = {node: cluster.pid(node) for node in cluster.nodes}
+        with pytest.raises(dkv.TimeoutError, match="n2 lacks writes"):
+            cluster._restart_each(["n1"], 0.1)
+        with pytest.raises(dkv.TimeoutError, match=r"n2 .* its disk is full"):
             cluster.rolling_restart(timeout=0.1)
-        assert [*map(cluster.pid, cluster.nodes)] == pids
+        assert [node for node, pid in pids.items() if cluster.pid(node) != pid] == ["n2"]
         cluster.free_disk("n2")
         wait_until(lambda: check("n1").exit_code == 0, "n1 may stop")
 
