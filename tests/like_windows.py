@@ -35,7 +35,9 @@ NAMES = {
     "socket": r"AF_UNIX|MSG_(DONTWAIT|NOSIGNAL)|SOCK_(CLOEXEC|NONBLOCK)|SO_REUSEPORT|TCP_USER_.*",
     "time": r"clock_.*|CLOCK_.*|tzset",
 }
-RUN_NODES = re.compile(r"dkv\.(cluster|_cluster\.(process|site|runner|faults|interrupts)|running)$")
+RUN_NODES = re.compile(
+    r"dkv\.(cluster|_cluster\.(process|site|runner|faults|interrupts)|running|sim\..+)$"
+)
 
 _import = builtins.__import__
 

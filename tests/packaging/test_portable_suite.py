@@ -33,6 +33,7 @@ CANNOT_APPLY = {
     "cluster/test_cut_clients.py::test_a_client_that_uses_grpc": "it needs gRPC",
     "cluster/test_doctor.py::test_certificates_that_expire_soon[no client": "it needs gRPC",
     "cluster/test_tls.py::test_a_client_sees_that_its_own": "the node names the expiry instead",
+    "python/test_aio.py::test_an_idle_client_lets_the_event_loop_sleep[gRPC]": "it needs gRPC",
     "python/test_channels.py::test_nodes_need_a_client_port": "it connects through gRPC",
     "python/test_client.py::test_a_buffer_cannot_be_resized": "this client copies buffers",
     "python/test_client.py::test_close_ends_calls": "it expects two threads on one connection",
@@ -61,10 +62,10 @@ FORKS = (
     "python/test_pytest_workers.py::test_workers_follow_each_test[fork]",
     "python/test_pytest_workers.py::test_a_child_that_runs",
 )
-# The simulator that this suite borrows needs signals.
-WORLDS = (
-    "python/test_other_processes.py::test_the_clients_of_a_world",
-    "python/test_pytest_workers.py::test_workers_get_the_settings",
+# Dask's Tornado needs the `add_reader` that like_windows.py takes from every event loop.
+DASK = (
+    "python/test_other_processes.py::test_a_script_shares_its_client_and_its_memoized_function[da",
+    "python/test_pytest_workers.py::test_workers_follow_each_test[dask]",
 )
 
 SUBJECTS = (
@@ -91,7 +92,7 @@ CLUSTER_FILES = [
 
 def run(directory, name, like_windows, tiers="not long and not release"):
     environment = portable_site.build(directory, like_windows=like_windows, runs_nodes=True)
-    left_out = [*CANNOT_APPLY, *((*FORKS, *WORLDS) if like_windows else ())]
+    left_out = [*CANNOT_APPLY, *((*FORKS, *DASK) if like_windows else ())]
     command = [
         sys.executable,
         "-m",
@@ -108,7 +109,7 @@ def run(directory, name, like_windows, tiers="not long and not release"):
 
 
 def test_the_exceptions_name_tests_that_exist():
-    for name in (*CANNOT_APPLY, *FORKS, *WORLDS, *(f"python/{file}" for file in OTHER_FILES)):
+    for name in (*CANNOT_APPLY, *FORKS, *DASK, *(f"python/{file}" for file in OTHER_FILES)):
         file, _, test = name.partition("::")
         assert test.partition("[")[0] in (ROOT / "tests" / file).read_text(), name
 
