@@ -25,11 +25,11 @@ def test_memoize_takes_annotations_that_only_type_checkers_can_evaluate(client3)
     shop, calls = Shop("Ada"), []
 
     @client3.memoize()
-    def greet(guest: Undefined) -> Undefined:  # noqa: F821
+    def serve(guest: Undefined) -> Undefined:  # noqa: F821
         calls.append(guest)
-        return f"{shop.owner} greets {guest}"
+        return f"{shop.owner} serves {guest}"
 
-    assert [greet("Bo"), greet("Bo"), greet("Cy")] == [*["Ada greets Bo"] * 2, "Ada greets Cy"]
+    assert [serve("Bo"), serve("Bo"), serve("Cy")] == [*["Ada serves Bo"] * 2, "Ada serves Cy"]
     assert calls == ["Bo", "Cy"]
 
 
