@@ -109,7 +109,13 @@ PY_INCLUDE = $(shell $(PYTHON) -c 'import sysconfig; print(sysconfig.get_path("i
 # The stable ABI has buffers from 3.11 on; Python 3.10 has them outside of it.
 PY_ABI = $(shell $(PYTHON) -c 'import sys; print("-DPy_LIMITED_API=0x030B0000" \
     if sys.version_info >= (3, 11) else "")')
-PY_CFLAGS = -Icsrc -isystem $(PY_INCLUDE) $(PY_ABI)
+# Before Python 3.13, formats such as `y#` work only with these variants of the functions. Later
+# headers ignore PY_SSIZE_T_CLEAN, which selects them, but a wheel must run on all versions.
+PY_FORMATTERS := PyArg_Parse PyArg_ParseTuple PyArg_ParseTupleAndKeywords Py_BuildValue \
+    PyObject_CallFunction PyObject_CallMethod
+PY_SIZES = $(if $(shell grep -s 'define Py_BuildValue' $(PY_INCLUDE)/modsupport.h),, \
+    $(foreach name,$(PY_FORMATTERS),-D$(name)=_$(name)_SizeT))
+PY_CFLAGS = -Icsrc -isystem $(PY_INCLUDE) $(PY_ABI) $(PY_SIZES)
 
 LIBCORE := $(OUT)/libdkv-core.a
 LIBNET := $(OUT)/libdkv-net.a

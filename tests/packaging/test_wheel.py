@@ -382,6 +382,11 @@ def test_the_wheel_runs_on_a_machine_with_nothing_but_python(
     assert own >= {"_core.abi3.so", "_net.abi3.so"}
 
 
+def test_the_wheel_passes_lengths_as_python_3_10_needs_them(environment: Path) -> None:
+    (file,) = environment.glob("lib/python*/site-packages/dkv/_net.abi3.so")
+    assert "_PyArg_ParseTuple_SizeT" in run("nm", "--dynamic", "--undefined-only", file)
+
+
 def test_the_wheel_runs_a_program_in_the_simulator(environment: Path) -> None:
     assert run(environment / "bin/python", "-I", "-c", EXPLORE).splitlines() == [
         "None",
