@@ -181,9 +181,10 @@ def _most(part: str, limit: int, others: int, is_urgent: bool) -> float:
 
 
 def _too_small(uses: Uses, part: str, is_urgent: bool) -> dict[str, str]:
-    """For each node that lacks room, how much."""
+    """For each node that lacks room, how much. A disk that is below its reserve needs more,
+    but its node does not say how much."""
     return {
-        node: f"{node} ({display.size(math.ceil(missing))} too little)"
+        node: f"{node} (at least {display.size(math.ceil(missing))} too little)"
         for node, use in uses[part].items()
         if use.limit is not None and use.gained
         if (missing := use.peak - _most(part, use.limit, use.peak - use.own, is_urgent)) > 0
