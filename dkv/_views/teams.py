@@ -29,8 +29,11 @@ def regrouped(ring: "Ring") -> "Ring | None":
     return after if 0 < len(after.teams) < len(ring.teams or ring.nodes) else None
 
 
-def advice(before: "Ring", after: "Ring") -> Iterator[str]:
-    """What a membership change means for the teams, and how to get complete ones."""
+def advice(before: "Ring", after: "Ring", *, is_over: bool = False) -> Iterator[str]:
+    """What a membership change means for the teams, and how to get complete ones.
+
+    If the change `is_over`, the advice names only nodes that remain.
+    """
     copies, growth = after.replication, len(after.nodes) - len(before.nodes)
     if not after.teams:
         if growth > 0 and len(before.nodes) == copies and regrouped(after):
@@ -44,7 +47,7 @@ def advice(before: "Ring", after: "Ring") -> Iterator[str]:
     if not lacking or after.teams == before.teams:
         return
     if growth < 0:
-        yield _removal(before, after)
+        yield _removal(after if is_over else before, after)
     if better := regrouped(after):
         yield (
             f"That leaves {summary(after)}. `dkv plan regroup` can merge them into "

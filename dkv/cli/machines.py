@@ -91,7 +91,7 @@ def _explain_teams(before: Ring, after: Ring) -> None:
             "\nRegrouped the cluster into teams, which moved no extra data. The nodes of a team "
             "hold the same keys."
         )
-    for sentence in teams.advice(before, after):
+    for sentence in teams.advice(before, after, is_over=True):
         click.echo(f"\n{sentence}")
 
 

@@ -29,6 +29,12 @@ def test_a_change_that_leaves_incomplete_teams_gets_advice(nodes, edits, text):
     assert text in advice(Ring(nodes, teams=True), **edits)
 
 
+def test_advice_after_a_removal_names_only_nodes_that_remain():
+    ring = Ring(9, teams=True)
+    (text,) = teams.advice(ring, ring.what_if(remove="n5").ring, is_over=True)
+    assert text.endswith("incomplete ones first: (n4 n6).")
+
+
 def test_whole_teams_need_no_advice():
     assert not advice(Ring(5, teams=True), add=1)
     assert not advice(Ring(9, teams=True), remove=["n4", "n5", "n6"])
