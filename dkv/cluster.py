@@ -694,7 +694,7 @@ class Cluster(Faults, Operations, Closing, Unpicklable, display.Tabular):
         self, nodes: Sequence[str], timeout: float, *, switches: bool = False
     ) -> None:
         with self.client() as client:
-            waiting = _restart.full_first(client, nodes)
+            waiting = _restart.full_first(client.status(timeout=_restart.STATUS_TIMEOUT_S), nodes)
             while waiting:
                 for other in self.nodes:
                     self._running(other)

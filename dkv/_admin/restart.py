@@ -80,9 +80,8 @@ def full_nodes(answers: Answers, stopping: Collection[str]) -> dict[str, str]:
     }
 
 
-def full_first(client: "Client", nodes: Iterable[str]) -> list[str]:
+def full_first(answers: Answers, nodes: Iterable[str]) -> list[str]:
     """The others may have to wait for a full node, which a new setting or version may cure."""
-    answers = client.status(timeout=STATUS_TIMEOUT_S)
     full = {node for node, one in answers.items() if one and one.get("full")}
     return sorted(nodes, key=lambda node: node not in full)
 

@@ -166,14 +166,16 @@ class Membership:
     def rolling_restart(self, *, timeout: float = 300.0) -> None:
         """Restarts all nodes, one after the other, each when all others have caught up.
 
+        Nodes with a full disk go first, because the others wait while one of them lacks writes.
+
         Raises `TimeoutError` if this takes more than `timeout` seconds for one node, and
         `PreconditionError` if a node is not running. Then it stops no further node.
         """
-        nodes = self.ring.nodes
+        nodes = restart.full_first(self.status(), self.ring.nodes)
         for node in nodes:
             for other in nodes:
                 self._running(other)
-            self._await_catching_up(nodes, wait_seconds(timeout))
+            self._await_catching_up(nodes, wait_seconds(timeout), stopping=[node])
             self.restart(node, timeout=timeout)
 
     def _running(self, node: str) -> int:
@@ -181,9 +183,12 @@ class Membership:
             raise PreconditionError(f"node {node} is not running: start it first")
         return self._of_node(node)
 
-    def _await_catching_up(self, nodes: Sequence[str], seconds: float) -> None:
+    def _await_catching_up(
+        self, nodes: Sequence[str], seconds: float, stopping: Sequence[str] = ()
+    ) -> None:
         def obstacles() -> dict[str, str]:
-            found = restart.obstacles(self.status())
+            answers = self.status()
+            found = restart.full_nodes(answers, stopping) | restart.obstacles(answers)
             return {node: what for node, what in found.items() if node in nodes}
 
         if found := self._wait_while(obstacles, seconds):

@@ -231,6 +231,20 @@ def test_a_full_disk_refuses_writes_until_it_is_freed(kind):
         until(lambda: outcome(lambda: client.put("key", "value")) == "applied")
 
 
+def test_a_world_restarts_no_node_with_room_while_a_full_one_lacks_writes():
+    with World(3) as world, world.client(write="quorum") as client:
+        world.fill_disk("n2")
+        client.put("missed", "value")
+        until(lambda: world.status()["n2"].dirty)
+        time.sleep(60)
+        with pytest.raises(dkv.TimeoutError, match=r"n2 .* its disk is full"):
+            world.rolling_restart(timeout=5)
+        assert [node for node, one in world.status().items() if one.uptime_ms < 60_000] == ["n2"]
+        world.free_disk("n2")
+        world.rolling_restart()
+        assert client.get("missed", read="all") == b"value"
+
+
 @on_both
 def test_a_paused_and_a_wiped_node_catch_up(kind):
     def has_caught_up(status):
