@@ -20,9 +20,11 @@ def restart_command(check: bool, node: str | None, connect: str | None, timeout:
     when it is safe, beginning with those that are down or hang. Requests that need a node wait
     meanwhile. With systemd, the nodes of a machine restart together.
 
-    It is safe if all other nodes answer, reach each other and have caught up. --check only tests
-    that for one node's id, and has the exit status 3 if not. Then restart the node yourself, for
-    example with `systemctl restart dkv-node`.
+    It is safe if all other nodes answer, reach each other and have caught up. A node with room also
+    waits while another one lacks writes because its disk is full.
+
+    --check only tests that for one node's id, and has the exit status 3 if not. Then restart the
+    node yourself, for example with `systemctl restart dkv-node`.
     """
     if not check and given_directory():
         with attached() as cluster:
