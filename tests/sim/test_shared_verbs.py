@@ -231,7 +231,20 @@ def test_a_full_disk_refuses_writes_until_it_is_freed(kind):
         until(lambda: outcome(lambda: client.put("key", "value")) == "applied")
 
 
-def test_a_world_restarts_no_node_with_room_while_a_full_one_lacks_writes():
+def test_a_world_stops_its_rolling_restart_if_a_full_node_misses_a_write():
+    def miss_a_write():
+        world.fill_disk("n3")
+        client.put("missed", "value")
+
+    with World(3) as world, world.client(write="one") as client:
+        time.sleep(60)
+        world.spawn(miss_a_write)  # runs while n1 restarts
+        with pytest.raises(dkv.TimeoutError, match="n3 lacks writes"):
+            world.rolling_restart(timeout=5)
+        assert [node for node, one in world.status().items() if one.uptime_ms < 60_000] == ["n1"]
+
+
+def test_a_world_restarts_a_full_node_first():
     with World(3) as world, world.client(write="quorum") as client:
         world.fill_disk("n2")
         client.put("missed", "value")
