@@ -94,7 +94,9 @@ def test_a_write_error_names_a_node_with_another_map(launch, tmp_path, ports):
         return {"n1": address(ports[0]), "n2": address(ports[1], rest)}
 
     first = configure(tmp_path, "n1", nodes(""), replication=2)
-    start_both(launch, first, configure(tmp_path, "n2", nodes(", weight: 2"), replication=2))
+    second = configure(tmp_path, "n2", nodes(", weight: 2"), replication=2)
+    for node in start_both(launch, first, second):
+        node.await_log("cannot be used")  # until they have met, the other is just not reachable
     words = r"n\d \(configured differently, see the log\)"
     with (
         dkv.connect(f"127.0.0.1:{ports[0]}") as client,
