@@ -49,9 +49,15 @@ def survey(client: "Admin", ask: Callable[[], Answers] | None = None) -> Answers
             return answers
 
 
-def obstacles(answers: Answers, node: str | None = None) -> dict[str, str]:
-    """What is wrong with each node that has to take over from `node`. None: from any node."""
-    found = {}
+def obstacles(
+    answers: Answers, node: str | None = None, *, stopping: Collection[str] = ()
+) -> dict[str, str]:
+    """What is wrong with each node that has to take over from `node`. None: from any node.
+
+    `stopping` has the nodes that the caller is about to stop. Without it, a full disk is no
+    obstacle.
+    """
+    found = _full_nodes(answers, stopping)
     for other, status in answers.items():
         if other == node:
             continue
@@ -68,7 +74,7 @@ def obstacles(answers: Answers, node: str | None = None) -> dict[str, str]:
     return found
 
 
-def full_nodes(answers: Answers, stopping: Collection[str]) -> dict[str, str]:
+def _full_nodes(answers: Answers, stopping: Collection[str]) -> dict[str, str]:
     """The full nodes that lack writes. They can only take over from nodes that are full too."""
     present = {node: one for node, one in answers.items() if one}
     if all(present[node].get("full") for node in stopping if node in present):
@@ -138,16 +144,14 @@ def wait(
     without: Collection[str] = (),
     stopping: Collection[str] = (),
 ) -> None:
-    """Waits until no node is an obstacle, or the node `only` is none. `without` doesn't count.
-
-    `stopping` has the nodes that the caller is about to stop.
-    """
+    """Waits until there are no `obstacles`, or the node `only` is none. `without` doesn't count."""
     deadline, pause = time.monotonic() + timeout, POLL_S
     while True:
         answers = client.status(timeout=STATUS_TIMEOUT_S)
-        found = obstacles({node: one for node, one in answers.items() if node not in without})
+        counted = {node: one for node, one in answers.items() if node not in without}
+        found = obstacles(counted, stopping=stopping)
         found = {node: what for node, what in found.items() if only in (None, node)}
-        if not (found := full_nodes(answers, stopping) | found):
+        if not found:
             return
         if time.monotonic() > deadline:
             raise TimeoutError(f"after {timeout:g} s, {describe(found)}", nodes=tuple(found))

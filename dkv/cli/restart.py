@@ -47,7 +47,7 @@ def restart_command(check: bool, node: str | None, connect: str | None, timeout:
         raise InvalidArgumentError(
             f"there is no node {node!r}: --check takes a node's id, and `dkv ring` lists those"
         )
-    if found := restart.full_nodes(answers, [node]) | restart.obstacles(answers, node):
+    if found := restart.obstacles(answers, node, stopping=[node]):
         raise UnavailableError(
             f"do not stop {node} now: {restart.describe(found)}", nodes=tuple(found)
         )

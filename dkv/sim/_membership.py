@@ -187,8 +187,7 @@ class Membership:
         self, nodes: Sequence[str], seconds: float, stopping: Sequence[str] = ()
     ) -> None:
         def obstacles() -> dict[str, str]:
-            answers = self.status()
-            found = restart.full_nodes(answers, stopping) | restart.obstacles(answers)
+            found = restart.obstacles(self.status(), stopping=stopping)
             return {node: what for node, what in found.items() if node in nodes}
 
         if found := self._wait_while(obstacles, seconds):
