@@ -2,6 +2,7 @@
 #include "base/plant.h"
 #include "store/heads.h"
 #include "store/log.h"
+#include "store/usage.h"
 #include "store_world.h"
 
 #define NOW_MS UINT64_C(1800000000000)
@@ -38,10 +39,12 @@ static uint64_t read_head(world *w, const dkv_record *record, dkv_store_event *o
     while (!dkv_store_next_event(w->store, out)) {
         dkv_disk_job *job = dkv_store_next_job(w->store);
         CHECK(job && job->op == DKV_DISK_READ && dkv_sim_disk_run(w->disk, job) == DKV_OK);
+        CHECK(dkv_store_reading_bytes(w->store) == job->len_bytes);
         bytes += job->done_bytes;
         dkv_store_job_done(w->store, job);
     }
     CHECK(out->kind == DKV_STORE_READ);
+    CHECK(dkv_store_reading_bytes(w->store) == 0);
     return bytes;
 }
 

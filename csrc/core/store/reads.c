@@ -107,7 +107,9 @@ static void queue_part(dkv_reads *reads, dkv_read *read, uint32_t len) {
     free(read->data);
     read->data = NULL;
     uncount(reads, read);
+    reads->bytes -= read->job.len_bytes;
     read->job.len_bytes = len < record_bytes(read) / 2 ? len : record_bytes(read);
+    reads->bytes += read->job.len_bytes;
     dkv_reads_queue(reads, read);
 }
 

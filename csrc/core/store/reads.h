@@ -62,7 +62,7 @@ typedef struct dkv_reads {
     uint32_t cached_in_flight; /* that only look into the page cache */
     uint32_t large_bytes;      /* of unfinished reads that have left `large` */
     uint32_t count;            /* accepted and not yet delivered, ... */
-    uint64_t bytes;            /* ... and the length of their records */
+    uint64_t bytes;            /* ... and the length of their jobs */
 } dkv_reads;
 
 void dkv_reads_free(dkv_reads *reads);

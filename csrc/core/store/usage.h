@@ -67,7 +67,7 @@ uint64_t dkv_store_index_limit(const dkv_store *store);
 bool dkv_store_merge_lags(const dkv_store *store);
 bool dkv_store_syncs_lag(const dkv_store *store);
 
-/* The length of the records whose reads have begun and are not delivered yet. */
+/* The bytes of the reads that have begun and are not delivered yet. */
 uint64_t dkv_store_reading_bytes(const dkv_store *store);
 
 /* Looks for a value of the database in one leaf of the index, at or after *cursor. Moves the cursor
