@@ -158,7 +158,13 @@ typedef struct translated {
     dkv_request asked; /* its slices are stored after the struct */
 } translated;
 
-static const dkv_task_kind translated_kind = {0};
+static void translated_del(dkv_replica *replica, task *t) {
+    translated *c = DKV_OWNER(t, translated, task);
+    replica->kept_bytes -= c->asked.commands.len;
+    free(c);
+}
+
+static const dkv_task_kind translated_kind = {.del = translated_del};
 
 static void answer_command(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                            const dkv_reply *got) {
@@ -179,8 +185,7 @@ static void answer_command(dkv_replica *replica, const dkv_moment *at, dkv_calle
     dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, &reply);
     dkv_buf_free(&answers.encoded);
     dkv_replica_task_remove(replica, &c->task);
-    replica->kept_bytes -= c->asked.commands.len;
-    free(c);
+    translated_del(replica, &c->task);
 }
 
 /* Returns NULL if the node is busy. */

@@ -1,5 +1,6 @@
 #include "node/dispatch.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -110,6 +111,7 @@ void dkv_replica_del(dkv_replica *replica) {
     free(replica->settings_reader);
     dkv_notifier_free(&replica->notifier);
     free(replica->promises);
+    assert(replica->kept_bytes == 0); /* a leak would slow a running node down for good */
     free(replica);
 }
 

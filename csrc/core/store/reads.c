@@ -1,5 +1,6 @@
 #include "store/reads.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -32,6 +33,7 @@ static void read_del(dkv_read *read) {
 }
 
 void dkv_reads_free(dkv_reads *reads) {
+    assert(reads->count || !reads->bytes);
     dkv_read *read;
     while ((read = dequeue(&reads->large))) read_del(read);
     while ((read = dequeue(&reads->fresh))) read_del(read);

@@ -39,7 +39,7 @@ void dkv_read_proceed_fresh(dkv_replica *replica, const dkv_moment *at, read_req
 
 /* ---- read_steps.c ---- */
 
-void dkv_read_del(read_request *q);
+void dkv_read_del(dkv_replica *replica, read_request *q);
 
 static inline bool dkv_read_asks_many(const read_request *q) {
     return q->r.level == DKV_LEVEL_QUORUM || q->r.level == DKV_LEVEL_ALL;

@@ -409,7 +409,7 @@ static bool is_wanted(const dkv_replica *replica, const dkv_moment *at, const ta
 
 static void read_del(dkv_replica *replica, task *t) {
     dkv_replica_forget(replica, (request *)t);
-    dkv_read_del((read_request *)t);
+    dkv_read_del(replica, (read_request *)t);
 }
 
 const dkv_task_kind dkv_read_kind = {.answered = read_answered,

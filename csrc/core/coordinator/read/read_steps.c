@@ -22,9 +22,9 @@
 
 #define ASK_AGAIN_MS 10u
 
-void dkv_read_del(read_request *q) {
+void dkv_read_del(dkv_replica *replica, read_request *q) {
     dkv_placement_release(q->r.placement);
-    dkv_buf_free(&q->value);
+    dkv_replica_drop(replica, &q->value);
     free(q);
 }
 
@@ -63,9 +63,8 @@ static void cancel_fetches(dkv_replica *replica, const dkv_moment *at, const rea
 static void end(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     cancel_fetches(replica, at, q);
     leave_hints(replica, at, q);
-    dkv_replica_drop(replica, &q->value);
     dkv_replica_forget(replica, &q->r);
-    dkv_read_del(q);
+    dkv_read_del(replica, q);
 }
 
 void dkv_read_let_decide(dkv_replica *replica, const dkv_moment *at, read_request *q) {

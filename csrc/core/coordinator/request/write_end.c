@@ -10,7 +10,7 @@
 void dkv_write_del(dkv_replica *replica, write_request *w) {
     dkv_placement_release(w->r.placement);
     dkv_buf_free(&w->value_copy);
-    if (w->update) dkv_buf_free(&w->update->value);
+    if (w->update) dkv_replica_drop(replica, &w->update->value);
     if (w->update) dkv_lanes_release(&replica->coordinator->lanes, w->update->lane);
     free(w->update);
     free(w);

@@ -82,7 +82,6 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
     reply.stale = w->stale;
     reply.restarting = w->restarting && reply.outcome != DKV_OUTCOME_UNKNOWN;
     dkv_write_reply(replica, at, w, &reply);
-    dkv_replica_drop(replica, &w->update->value);
     dkv_replica_forget(replica, &w->r);
     dkv_write_del(replica, w);
 }
