@@ -498,6 +498,34 @@ static void writes_are_busy_while_merge_is_behind(void) {
     CHECK(world_stats(w).log_bytes <= most && world_stats(w).records == stats.records);
 }
 
+/* Each read takes as long as a write of almost two small pieces. The few keys that stay force merge
+ * to read every segment. */
+static void merge_keeps_up_on_a_disk_with_a_high_latency(void) {
+    static const uint8_t value[DKV_MERGE_PIECE_BYTES / 4 * 7];
+    world *w = world_new(check_seed);
+    w->options.segment_bytes = DKV_MERGE_LARGE_PIECES * 2 * DKV_MERGE_PIECE_BYTES;
+    CHECK(world_open(w) == DKV_OK);
+    dkv_disk_job *held = NULL, *job;
+    for (uint64_t number = 1; number < 2000; number++) {
+        dkv_record large = {
+            .key = dkv_slice_of("large"), .value = {value, sizeof value}, .version = {number, 1}};
+        CHECK(dkv_store_admits(w->store, DKV_KIND_VALUE, sizeof value) == DKV_OK);
+        CHECK(dkv_store_apply(w->store, &large, number, NULL) == DKV_OK);
+        CHECK(apply_overwrite(w, number * 4) == DKV_OK);
+        if (held) complete(w, held);
+        held = NULL;
+        while ((job = dkv_store_next_job(w->store))) {
+            dkv_sim_disk_submit(w->disk, job);
+            if (job->op == DKV_DISK_READ) {
+                held = job;
+            } else {
+                complete(w, job);
+            }
+        }
+    }
+    if (held) complete(w, held);
+}
+
 /* A segment is not removed while a read of it is in flight. */
 static void segment_stays_while_it_is_read(void) {
     world *w = new_world(check_seed);
@@ -541,6 +569,7 @@ static const check_test tests[] = {
     CHECK_TEST(damage_is_recorded_before_its_segment_is_removed),
     CHECK_SLOW_TEST(log_size_is_limited_while_overwriting),
     CHECK_TEST(writes_are_busy_while_merge_is_behind),
+    CHECK_TEST(merge_keeps_up_on_a_disk_with_a_high_latency),
     CHECK_TEST(segment_stays_while_it_is_read),
 };
 CHECK_MAIN(tests)

@@ -62,8 +62,12 @@ bool dkv_merge_holds_writes_up(const dkv_store *store, unsigned slack) {
     return readable_bytes(store) > log_limit(store) * slack + store->merge.excused_bytes;
 }
 
+static bool is_almost_behind(const dkv_store *store) {
+    return readable_bytes(store) > log_limit(store) / 4 * 3;
+}
+
 bool dkv_merge_holds_caches_up(const dkv_store *store) {
-    return store->has_caches && readable_bytes(store) > log_limit(store) / 4 * 3;
+    return store->has_caches && is_almost_behind(store);
 }
 
 static bool caches_lack_space(const dkv_store *store) {
@@ -518,13 +522,18 @@ static bool has_more(const dkv_merge *merge) {
     return victim->live_bytes > 0 || dkv_guards_are_needed(victim, merge->oldest);
 }
 
+static uint32_t piece_bytes(const dkv_store *store) {
+    uint32_t large = store->append.segment_bytes / DKV_MERGE_LARGE_PIECES;
+    return large > DKV_MERGE_PIECE_BYTES && is_almost_behind(store) ? large : DKV_MERGE_PIECE_BYTES;
+}
+
 /* Fills in the job that reads the next piece. read_asked is 0 if only bad ranges are left. */
 static int plan_read(dkv_store *store) {
     dkv_merge *merge = &store->merge;
     uint8_t *to;
     uint32_t offset;
-    int err = dkv_bad_ranges_room(&store->bad_ranges, NULL, &merge->scan, DKV_MERGE_PIECE_BYTES,
-                                  &to, &offset, &merge->read_asked);
+    int err = dkv_bad_ranges_room(&store->bad_ranges, NULL, &merge->scan, piece_bytes(store), &to,
+                                  &offset, &merge->read_asked);
     if (err) return err;
     merge->read_job = (dkv_disk_job){.op = DKV_DISK_READ,
                                      .file = dkv_segment_file(merge->victim),
