@@ -524,6 +524,7 @@ static bool has_more(const dkv_merge *merge) {
 
 static uint32_t piece_bytes(const dkv_store *store) {
     uint32_t large = store->append.segment_bytes / DKV_MERGE_LARGE_PIECES;
+    if (large > DKV_MERGE_LARGE_PIECE_MAX) large = DKV_MERGE_LARGE_PIECE_MAX;
     return large > DKV_MERGE_PIECE_BYTES && is_almost_behind(store) ? large : DKV_MERGE_PIECE_BYTES;
 }
 

@@ -24,7 +24,7 @@
  *    (space.h), and it waits while there is none at all. When the horizon has moved, merge may also
  *    read a piece every DKV_MERGE_REST_MS, until nothing more is worth reading.
  *    On a disk with a high latency, small pieces cannot keep up with large writes. So once merge is
- *    almost behind, it reads a segment in DKV_MERGE_LARGE_PIECES pieces, which may exceed its pace.
+ *    almost behind, it reads larger ones, and may then exceed its pace.
  * 3. If clients write the same keys again and again, a segment soon has no live records, and is
  *    removed without being read. So merge leaves one of the newest segments alone if only a small
  *    part of it is still live. It does not wait if it is behind, if the disk has little space,
@@ -42,7 +42,10 @@
 #include "store/segments.h"
 
 #define DKV_MERGE_PIECE_BYTES 65536u /* about 400 small records: half a millisecond of work */
+/* A large piece is 1 / this of a segment. Its limit keeps each step short, and its copies far below
+ * the limit of unconfirmed bytes. */
 #define DKV_MERGE_LARGE_PIECES 64u
+#define DKV_MERGE_LARGE_PIECE_MAX (1u << 20)
 #define DKV_MERGE_PACE 4u
 #define DKV_MERGE_REST_MS 8u
 #define DKV_MERGE_RETRY_MS 1000u /* after a REMOVE has failed, and while the index is full */
