@@ -552,6 +552,13 @@ static void a_full_port_serves_other_protocols(void) {
     for (size_t i = 0; i < DKV_RPC_CONNECTIONS_MAX; i++) close(fds[i]);
 }
 
+/* gRPC's threads may still use OpenSSL while the process exits. This runs after exit handlers. */
+__attribute__((destructor)) static void openssl_outlives_the_exit_handlers(void) {
+    if (OPENSSL_init_crypto(0, NULL) == 1) return;
+    fputs("OpenSSL has freed its state at exit\n", stderr);
+    _exit(1);
+}
+
 static const check_test tests[] = {
     CHECK_SLOW_TEST(users_are_served_beside_strangers),
     CHECK_SLOW_TEST(a_stop_ends_logins),

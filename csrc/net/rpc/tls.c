@@ -3,6 +3,7 @@
 #include <grpc/grpc_security.h>
 #include <grpc/support/alloc.h>
 #include <grpc/support/string_util.h>
+#include <openssl/crypto.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -20,6 +21,13 @@
 #define VERDICT "dkv_verdict"           /* a property of each connection, see judge */
 #define OF_NODE "node"
 #define OF_CLIENT "client"
+
+/* After a failed connection, gRPC keeps the credentials until it would have connected again, even
+ * if it was shut down. Then it frees them on a thread of its own, possibly while the process exits.
+ * So OpenSSL must not free its state at exit. Only the first call of OpenSSL can ask for that. */
+__attribute__((constructor)) static void keep_openssl_at_exit(void) {
+    OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL);
+}
 
 /* Tells whether a file has changed. */
 typedef struct stamp {
