@@ -56,12 +56,17 @@ static void an_offer_on_an_old_record_leaves_no_trace(void) {
     teardown();
 }
 
-static void one_refusal_does_not_withdraw_an_offer(void) {
-    begin();
+/* B promises a ballot for `x` that is later than the next offer. */
+static void make_b_decline(void) {
     dkv_message later = {.kind = DKV_MSG_FETCH, .id = UINT32_MAX};
     later.fetch.key = dkv_slice_of("x");
     later.fetch.ballot = (dkv_version){dkv_hlc_of_ms(wall_ms(C) + 50), DKV_BALLOT_ORIGIN | 7};
     send_request_as(C, B, &later);
+}
+
+static void one_refusal_does_not_withdraw_an_offer(void) {
+    begin();
+    make_b_decline();
     hold_all();
     const answer *a = increment(H);
     serve(H, B);
@@ -76,13 +81,42 @@ static void one_refusal_does_not_withdraw_an_offer(void) {
 static void a_refusal_and_a_silent_replica_cost_a_second(void) {
     begin();
     park_all_to(C, DKV_MSG_APPLY, true);
-    dkv_message later = {.kind = DKV_MSG_FETCH, .id = UINT32_MAX};
-    later.fetch.key = dkv_slice_of("x");
-    later.fetch.ballot = (dkv_version){dkv_hlc_of_ms(wall_ms(C) + 50), DKV_BALLOT_ORIGIN | 7};
-    send_request_as(C, B, &later);
+    make_b_decline();
     const answer *a = increment(H);
     advance(1100);
     CHECK(a->times && number(a) == 1);
+    teardown();
+}
+
+/* The key has a ballot, so the put becomes an update. C answers after two seconds. After one, it
+ * would be too late to repeat the put. */
+static void a_put_at_all_outwaits_a_slow_peer_after_a_refusal(void) {
+    begin();
+    CHECK(number(increment(H)) == 1);
+    park_all_to(C, DKV_MSG_APPLY, true);
+    make_b_decline();
+    dkv_request request = {DKV_OP_PUT, DKV_LEVEL_ALL, .key = dkv_slice_of("x"),
+                           .value = dkv_slice_of("new"), .timeout_ms = 5000,
+                           .begin_by_ms = wall_ms(H) + DKV_BEGIN_MS};
+    const answer *a = ask(H, &request);
+    advance(2000);
+    CHECK(!a->times);
+    go_on();
+    CHECK(!await(a)->err && finds(B, "x", "new"));
+    teardown();
+}
+
+/* A write that can do without C must not wait behind that put. */
+static void a_put_at_all_holds_up_no_increment_after_a_refusal(void) {
+    begin();
+    CHECK(number(increment(H)) == 1);
+    park_all_to(C, DKV_MSG_APPLY, true);
+    make_b_decline();
+    put(H, "x", "1", DKV_LEVEL_ALL);
+    advance(1100);
+    const answer *a = increment(H);
+    advance(1000);
+    CHECK(a->times && number(a) == 2);
     teardown();
 }
 
@@ -267,6 +301,8 @@ static const check_test tests[] = {
     CHECK_TEST(an_offer_on_an_old_record_leaves_no_trace),
     CHECK_TEST(one_refusal_does_not_withdraw_an_offer),
     CHECK_TEST(a_refusal_and_a_silent_replica_cost_a_second),
+    CHECK_TEST(a_put_at_all_outwaits_a_slow_peer_after_a_refusal),
+    CHECK_TEST(a_put_at_all_holds_up_no_increment_after_a_refusal),
     CHECK_TEST(the_vote_of_a_lost_disk_is_void),
     CHECK_TEST(no_vote_counts_without_the_own_store),
     CHECK_TEST(a_record_that_only_the_receiver_has_spreads),

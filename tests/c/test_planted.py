@@ -708,6 +708,7 @@ pytestmark = pytest.mark.release
         ("DOUBT_UPDATES", "test_rare_outcomes", "many_increments_have_an_order"),
         ("REFUSE_BY_SIZE", "test_rare_outcomes", "a_replica_that_is_not_behind_takes_any_size"),
         ("OUTRUN_PROMISE", "test_rare_cases", "a_round_waits_for_the_promise_of_a_slow_disk"),
+        ("DROP_OFFER_AT_ALL", "test_offers", "a_put_at_all_outwaits_a_slow_peer_after_a_refusal"),
         ("POP_AGAIN", "test_session_waiting", "an_unknown_pop_is_reported_and_not_retried"),
         ("HIDE_UNKNOWN", "test_session_waiting", "an_unknown_pop_is_reported_and_not_retried"),
         ("REPEAT_TRANSACTION", "test_session_groups", "an_unknown_transaction_is_not_retried"),

@@ -164,6 +164,21 @@ def test_puts_slow_down_for_a_disk_that_only_some_keys_have():
         client.put_many(values("item:", MIB, 200))
 
 
+@pytest.mark.release
+@pytest.mark.alone
+def test_puts_that_become_rounds_wait_for_a_slow_disk():
+    """After a conditional write, a majority decides on each further write of the key."""
+    items = values("item:", *LOADS["large"])
+    with dkv.Cluster(5, 3) as cluster, cluster.client() as client:
+        for key in items:
+            client.put(key, b"first", if_absent=True)
+        slow_down(cluster)
+        for _ in range(3):
+            client.delete_many(items)
+            client.put_many(items)
+        assert differing(items, client.get_many(items)) == []
+
+
 def blocking_call(cluster, name, *arguments, **options):
     with cluster.client() as client:
         return getattr(client, name)(*arguments, **options)

@@ -444,6 +444,7 @@
     X(SKIP_POLLS)           /* a trace gives up at an ordinary record */                           \
     X(CONFIRM_SKIPPED_SET)  /* a SET is confirmed although the rounds have passed it by */         \
     X(OUTRUN_PROMISE)       /* a round takes new ballots faster than a slow disk can promise */    \
+    X(DROP_OFFER_AT_ALL)    /* an offer at ALL gives up a slow replica after a second */           \
     X(FAIL_AFTER_PAUSE)     /* long after a pause, a put at ALL counts its own store as failed */  \
     X(LEAVE_PUT_UNTRACED)   /* a put at ALL that a round has overtaken ends as UNKNOWN */          \
     X(RETRY_AT_QUORUM)      /* the retry of such a put needs only a majority */                    \

@@ -212,6 +212,16 @@ bool dkv_offer_answered(dkv_replica *replica, const dkv_moment *at, dkv_round *r
     return err != DKV_OFFER_DECLINED;
 }
 
+static bool all_need_all(const write_request *w) {
+    while (w && w->r.level == DKV_LEVEL_ALL) w = w->update->next;
+    return !w;
+}
+
+bool dkv_offer_outwaits_silence(const dkv_round *round) {
+    return round->offer == OFFER_OPEN && round->first && all_need_all(round->first) &&
+           all_need_all(round->later) && !DKV_PLANTED(DROP_OFFER_AT_ALL);
+}
+
 dkv_offer_fate dkv_offer_settle(dkv_round *round) {
     const request *r = &round->r;
     unsigned others = ((1u << r->n) - 1) & ~(1u << r->own_place);

@@ -11,8 +11,9 @@
  *    since the offer: it may have lost its disk, and been compared before any other store had the
  *    record. For the same reason, no vote counts if the own store refuses the record.
  * 4. If both decline, nothing was written, and an ordinary round follows. Silence is no refusal:
- *    soon after one has declined, the round fails (hurry.c). If it ends without the own store, its
- *    hints fetch the record from a replica that has it.
+ *    soon after one has declined, the round fails (hurry.c), unless all its updates have level ALL
+ *    and so need the silent replica anyway. If the round ends without the own store, its hints
+ *    fetch the record from a replica that has it.
  * 5. Both sides must be in sync, and the time on their disks must cover the promise
  *    (replica/promises.h). So the first round in each step of that time is an ordinary one.
  * 6. A round makes no offer if it changes nothing, if N is not 3, if a replica is down or slow, or
@@ -68,6 +69,9 @@ bool dkv_offer_is_due(const dkv_replica *replica, uint64_t token);
 /* The offer in flight on which guesses and bundles may build (bundle.h, rule 3), or NULL. Its
  * record names no pages. */
 const dkv_message *dkv_offer_to_follow(const dkv_replica *replica, dkv_key_hash hash);
+
+/* Rule 4: whether the round goes on waiting for a silent replica. */
+bool dkv_offer_outwaits_silence(const struct dkv_round *round);
 
 typedef enum dkv_offer_fate {
     DKV_OFFER_WAITS,

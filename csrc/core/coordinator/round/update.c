@@ -949,6 +949,10 @@ static void round_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         return;
     }
     if (round->offer == OFFER_OPEN) dkv_offers_pause(replica, at);
+    if (dkv_offer_outwaits_silence(round)) {
+        dkv_replica_set_timer(replica, r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
+        return;
+    }
     for (unsigned i = 0; i < r->n; i++) {
         if (r->progress[i] == ASKED) r->progress[i] = FAILED;
     }
