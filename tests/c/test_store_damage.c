@@ -464,6 +464,19 @@ static void complete(world *w, dkv_disk_job *job) {
     while (dkv_store_next_event(w->store, &event)) CHECK(event.err == DKV_OK);
 }
 
+/* Completes all jobs except a read, which stays in flight as *held. */
+static void run_until_read(world *w, dkv_disk_job **held) {
+    for (dkv_disk_job *job; (job = dkv_store_next_job(w->store));) {
+        dkv_sim_disk_submit(w->disk, job);
+        if (job->op == DKV_DISK_READ) {
+            CHECK(!*held);
+            *held = job;
+        } else {
+            complete(w, job);
+        }
+    }
+}
+
 /* While merge cannot read, new writes are refused before dead records fill the disk. Writes that
  * were admitted earlier are refused at twice the limit. When merge can read again, writes
  * continue. */
@@ -473,15 +486,7 @@ static void writes_are_busy_while_merge_is_behind(void) {
     int err = DKV_OK;
     for (uint64_t number = 1; number < 20000 && !err; number++) {
         err = apply_overwrite(w, number);
-        while ((job = dkv_store_next_job(w->store))) {
-            CHECK(job->op != DKV_DISK_READ || !held);
-            dkv_sim_disk_submit(w->disk, job);
-            if (job->op == DKV_DISK_READ) {
-                held = job;
-            } else {
-                complete(w, job);
-            }
-        }
+        run_until_read(w, &held);
     }
     CHECK(err == DKV_ERR_BUSY && held &&
           dkv_store_admits(w->store, DKV_KIND_VALUE, 100) == DKV_ERR_BUSY);
@@ -505,7 +510,7 @@ static void merge_keeps_up_on_a_disk_with_a_high_latency(void) {
     world *w = world_new(check_seed);
     w->options.segment_bytes = DKV_MERGE_LARGE_PIECES * 2 * DKV_MERGE_PIECE_BYTES;
     CHECK(world_open(w) == DKV_OK);
-    dkv_disk_job *held = NULL, *job;
+    dkv_disk_job *held = NULL;
     for (uint64_t number = 1; number < 2000; number++) {
         dkv_record large = {
             .key = dkv_slice_of("large"), .value = {value, sizeof value}, .version = {number, 1}};
@@ -514,14 +519,7 @@ static void merge_keeps_up_on_a_disk_with_a_high_latency(void) {
         CHECK(apply_overwrite(w, number * 4) == DKV_OK);
         if (held) complete(w, held);
         held = NULL;
-        while ((job = dkv_store_next_job(w->store))) {
-            dkv_sim_disk_submit(w->disk, job);
-            if (job->op == DKV_DISK_READ) {
-                held = job;
-            } else {
-                complete(w, job);
-            }
-        }
+        run_until_read(w, &held);
     }
     if (held) complete(w, held);
 }
