@@ -54,8 +54,8 @@ def obstacles(
 ) -> dict[str, str]:
     """What is wrong with each node that has to take over from `node`. None: from any node.
 
-    `stopping` has the nodes that the caller is about to stop. Without it, a full disk is no
-    obstacle.
+    `stopping` has the nodes that the caller is about to stop. Without it, a full node is an
+    obstacle only if it has not caught up.
     """
     found = _full_nodes(answers, stopping)
     for other, status in answers.items():
