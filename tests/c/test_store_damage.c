@@ -524,6 +524,30 @@ static void merge_keeps_up_on_a_disk_with_a_high_latency(void) {
     if (held) complete(w, held);
 }
 
+/* Each burst earns more credit than merge usually saves, and merge gets no turn during a burst.
+ * Half of the keys are overwritten far more often than the others. */
+static void log_size_is_limited_in_bursts_of_large_values(void) {
+    static const uint8_t value[DKV_MERGE_CREDIT_MAX / 4];
+    world *w = world_new(check_seed);
+    w->options.segment_bytes = 16 * sizeof value;
+    CHECK(world_open(w) == DKV_OK);
+    for (uint64_t number = 1; number <= 1200; number++) {
+        char text[32];
+        uint64_t key = number % 8 ? number % 40 : 40 + number / 8 % 40;
+        snprintf(text, sizeof text, "large-%" PRIu64, key);
+        dkv_record large = {
+            .key = dkv_slice_of(text), .value = {value, sizeof value}, .version = {number, 1}};
+        CHECK(dkv_store_apply(w->store, &large, number, NULL) == DKV_OK);
+        if (number % 16) continue;
+        for (dkv_disk_job *job; (job = dkv_store_next_job(w->store));) {
+            dkv_sim_disk_submit(w->disk, job);
+            complete(w, job);
+        }
+        dkv_store_stats stats = world_stats(w);
+        CHECK(stats.log_bytes <= 2 * stats.live_bytes + 3 * (uint64_t)w->options.segment_bytes);
+    }
+}
+
 /* A segment is not removed while a read of it is in flight. */
 static void segment_stays_while_it_is_read(void) {
     world *w = new_world(check_seed);
@@ -566,6 +590,7 @@ static const check_test tests[] = {
     CHECK_TEST(temporary_errors_lose_nothing),
     CHECK_TEST(damage_is_recorded_before_its_segment_is_removed),
     CHECK_SLOW_TEST(log_size_is_limited_while_overwriting),
+    CHECK_SLOW_TEST(log_size_is_limited_in_bursts_of_large_values),
     CHECK_TEST(writes_are_busy_while_merge_is_behind),
     CHECK_TEST(merge_keeps_up_on_a_disk_with_a_high_latency),
     CHECK_TEST(segment_stays_while_it_is_read),

@@ -12,11 +12,6 @@ void dkv_merge_free(dkv_merge *merge) {
     *merge = (dkv_merge){0};
 }
 
-void dkv_merge_add_credit(dkv_merge *merge, uint64_t bytes) {
-    merge->credit += bytes * DKV_MERGE_PACE;
-    if (merge->credit > DKV_MERGE_CREDIT_MAX) merge->credit = DKV_MERGE_CREDIT_MAX;
-}
-
 /* Whether rule 4 applies to the segment, which may be NULL. */
 static bool is_compacted(const dkv_merge *merge, const dkv_segment *segment) {
     return segment && merge->compacts_part && segment->number <= merge->compacts_upto;
@@ -52,6 +47,20 @@ static uint64_t log_limit(const dkv_store *store) {
 static uint64_t readable_bytes(const dkv_store *store) {
     uint64_t bytes = store->segments.log_bytes - store->segments.unreadable_bytes;
     return bytes > store->cuts.pinned_bytes ? bytes - store->cuts.pinned_bytes : 0;
+}
+
+/* Whether the log is about to exceed the size that rule 2 aims at. */
+static bool is_too_long(const dkv_store *store) {
+    const dkv_segments *segments = &store->segments;
+    uint64_t needed = segments->live_bytes + segments->guard_bytes + store->append.segment_bytes;
+    return readable_bytes(store) > 2 * needed;
+}
+
+void dkv_merge_add_credit(dkv_store *store, uint64_t bytes) {
+    dkv_merge *merge = &store->merge;
+    merge->credit += bytes * DKV_MERGE_PACE;
+    if (merge->credit > DKV_MERGE_CREDIT_MAX && !is_too_long(store))
+        merge->credit = DKV_MERGE_CREDIT_MAX;
 }
 
 static bool is_behind(const dkv_store *store) {

@@ -55,7 +55,9 @@
 /* If merge is behind or the disk has little space, it does not wait for so many writes: it searches
  * again after DKV_MERGE_REST_MS and this time for each segment. */
 #define DKV_MERGE_SEARCH_NS 10000LL
-#define DKV_MERGE_CREDIT_MAX (16u * DKV_MERGE_PIECE_BYTES) /* saved while merge has to wait */
+/* Saved while merge has to wait. A burst of large values earns far more, so this limit does not
+ * hold while the log is longer than rule 2 aims at. */
+#define DKV_MERGE_CREDIT_MAX (16u * DKV_MERGE_PIECE_BYTES)
 /* While space is low, merge takes a segment of which 1 / this is dead. Deletions can then free
  * space even if they are few and far between. */
 #define DKV_MERGE_LEAST_PART 256u
@@ -112,7 +114,7 @@ typedef struct dkv_merge {
 void dkv_merge_free(dkv_merge *merge);
 
 /* Lets merge read more, because `bytes` were applied. */
-void dkv_merge_add_credit(dkv_merge *merge, uint64_t bytes);
+void dkv_merge_add_credit(struct dkv_store *store, uint64_t bytes);
 
 /* There may be something to free, because the horizon has moved, or guards are damaged. Merge does
  * not wait for writes. */

@@ -57,7 +57,7 @@ static int add(dkv_store *store, dkv_anchor *anchor, dkv_tree_page page, bool ma
     if (err) return err;
     anchor->n_pages++;
     anchor->n_kept += is_kept(anchor, &entry);
-    dkv_merge_add_credit(&store->merge, len);
+    dkv_merge_add_credit(store, len);
     /* Rounds soon need the pages that they have made, and walks those that are not marked yet. */
     if (caches) dkv_store_cache_appended(store, &entry);
     return DKV_OK;

@@ -159,7 +159,7 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
         if (known) dkv_tidy_note_replaced(store, old.location, record);
         bool is_new = record->kind == DKV_KIND_VALUE && (!known || dkv_index_is_tombstone(&old));
         if (is_new) dkv_searches_note(&store->searches, record, hash.token);
-        dkv_merge_add_credit(&store->merge, len);
+        dkv_merge_add_credit(store, len);
         if (dkv_type_is_unfinished(record->type)) {
             dkv_store_list_unfinished(store, (dkv_unfinished){hash, record->version});
         }
