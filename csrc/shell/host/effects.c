@@ -2,6 +2,8 @@
  *
  * The node must not be called during a step. So a disk job that completes inside dkv_effects.disk
  * is kept in inline_done and returned to the node after the step, and so is a blocking sync. */
+#include <string.h>
+
 #include "base/err.h"
 #include "base/grow.h"
 #include "host/faults.h"
@@ -11,6 +13,8 @@
 
 static void on_log(void *user, const dkv_notice *notice) {
     dkv_host *host = user;
+    /* A stopping node that has closed its links hears from no peer, however healthy they are. */
+    if (host->closing && strcmp(notice->event, "peer_down") == 0) return;
     dkv_activity_noticed(host, notice);
     host->log(host->log_user, notice);
 }
