@@ -869,8 +869,8 @@ void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request 
         is_held && has_voted
             ? "the deadline passed while a replica without the write held a lease: its "
               "outcome is unknown; read the key"
-        : has_voted ? "the deadline passed before a majority of the replicas had voted for the "
-                      "write: its outcome is unknown; read the key"
+        : has_voted ? "the deadline passed before enough replicas had confirmed the write: its "
+                      "outcome is unknown; read the key"
                     : "the deadline passed before a majority of the replicas could decide; nothing "
                       "was written");
     if (is_held) {
