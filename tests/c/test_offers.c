@@ -106,14 +106,15 @@ static void a_put_at_all_outwaits_a_slow_peer_after_a_refusal(void) {
     teardown();
 }
 
-/* A write that can do without C must not wait behind that put. */
-static void a_put_at_all_holds_up_no_increment_after_a_refusal(void) {
+/* The increment can do without C. */
+static void an_increment_waits_at_most_a_second_behind_such_a_put(void) {
     begin();
     CHECK(number(increment(H)) == 1);
     park_all_to(C, DKV_MSG_APPLY, true);
     make_b_decline();
-    put(H, "x", "1", DKV_LEVEL_ALL);
+    const answer *waiting = put(H, "x", "1", DKV_LEVEL_ALL);
     advance(1100);
+    CHECK(!waiting->times);
     const answer *a = increment(H);
     advance(1000);
     CHECK(a->times && number(a) == 2);
@@ -302,7 +303,7 @@ static const check_test tests[] = {
     CHECK_TEST(one_refusal_does_not_withdraw_an_offer),
     CHECK_TEST(a_refusal_and_a_silent_replica_cost_a_second),
     CHECK_TEST(a_put_at_all_outwaits_a_slow_peer_after_a_refusal),
-    CHECK_TEST(a_put_at_all_holds_up_no_increment_after_a_refusal),
+    CHECK_TEST(an_increment_waits_at_most_a_second_behind_such_a_put),
     CHECK_TEST(the_vote_of_a_lost_disk_is_void),
     CHECK_TEST(no_vote_counts_without_the_own_store),
     CHECK_TEST(a_record_that_only_the_receiver_has_spreads),

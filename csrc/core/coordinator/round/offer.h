@@ -11,9 +11,9 @@
  *    since the offer: it may have lost its disk, and been compared before any other store had the
  *    record. For the same reason, no vote counts if the own store refuses the record.
  * 4. If both decline, nothing was written, and an ordinary round follows. Silence is no refusal:
- *    soon after one has declined, the round fails (hurry.c), unless all its updates have level ALL
- *    and so need the silent replica anyway. If the round ends without the own store, its hints
- *    fetch the record from a replica that has it.
+ *    soon after one has declined, the round fails (hurry.c). But while only updates of level ALL
+ *    wait, it goes on until their deadlines, because they need the silent replica anyway. If the
+ *    round ends without the own store, its hints fetch the record from a replica that has it.
  * 5. Both sides must be in sync, and the time on their disks must cover the promise
  *    (replica/promises.h). So the first round in each step of that time is an ordinary one.
  * 6. A round makes no offer if it changes nothing, if N is not 3, if a replica is down or slow, or

@@ -871,8 +871,7 @@ void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request 
               "outcome is unknown; read the key"
         : has_voted ? "the deadline passed before enough replicas had confirmed the write: its "
                       "outcome is unknown; read the key"
-                    : "the deadline passed before a majority of the replicas could decide; nothing "
-                      "was written");
+                    : "the deadline passed before the replicas could decide; nothing was written");
     if (is_held) {
         settle(replica, at, round);
     } else if (!round->first && round->r.phase != ROUND_WRITES) {
