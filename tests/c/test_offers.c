@@ -95,8 +95,11 @@ static void a_put_at_all_outwaits_a_slow_peer_after_a_refusal(void) {
     CHECK(number(increment(H)) == 1);
     park_all_to(C, DKV_MSG_APPLY, true);
     make_b_decline();
-    dkv_request request = {DKV_OP_PUT, DKV_LEVEL_ALL, .key = dkv_slice_of("x"),
-                           .value = dkv_slice_of("new"), .timeout_ms = 5000,
+    dkv_request request = {DKV_OP_PUT,
+                           DKV_LEVEL_ALL,
+                           .key = dkv_slice_of("x"),
+                           .value = dkv_slice_of("new"),
+                           .timeout_ms = 5000,
                            .begin_by_ms = wall_ms(H) + DKV_BEGIN_MS};
     const answer *a = ask(H, &request);
     advance(2000);
