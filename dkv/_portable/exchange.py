@@ -102,6 +102,8 @@ class Pool:
         self.routes, self.cuts = Routes((), 0, ()), Cuts()
         self.nodes: dict[str, str] = {}
         """The ids of the members, by their addresses."""
+        self.heard: dict[str, float] = {}
+        """When a session with each address has last brought replies."""
         self._files, self._login = files, login
         self._stamps: list[Any] = []
         self._context: Any = None
@@ -419,6 +421,7 @@ class Exchange:
                 line.reply = message
                 continue
             batch = proto.decode("ReplyBatch", message)
+            self._pool.heard[line.link.address] = line.link.heard
             self._pool.latest_epoch = max(self._pool.latest_epoch, batch.get("epoch", 0))
             for reply in batch.get("replies", ()):
                 if ask := line.asks.pop(reply.get("id", 0), None):

@@ -1,8 +1,8 @@
 """When a request may leave, and whether it is sent again after a node was too busy for it.
 
-It follows rules 1, 4, 5, 7 and 9 of csrc/net/client/window.h. The client has three windows for the
-keys of each owner: for reads, for small writes and for large ones. Writes that need all replicas
-share two more. A request's timeout begins when its window has room for it.
+It follows rules 1, 4, 5, 7, 9 and 10 of csrc/net/client/window.h. The client has three windows for
+the keys of each owner: for reads, for small writes and for large ones. Writes that need all
+replicas share two more. A request's timeout begins when its window has room for it.
 """
 
 import itertools
@@ -28,10 +28,19 @@ class Progress:
     """When one of some requests has last completed, and when one has last run out of time."""
 
     completed = missed = -math.inf
+    _rounds = -math.inf, -math.inf
+    """When the first request of each of the last two rounds has run out of time."""
+
+    def note_miss(self, sent: float, now: float) -> None:
+        """A request belongs to a new round if it was sent after the first miss of the last one."""
+        self.missed = now
+        if sent >= self._rounds[1]:
+            self._rounds = self._rounds[1], now
 
     def is_stuck(self, since: float, seconds: float) -> bool:
         """Whether two rounds in a row have run out of time."""
-        return self.missed - max(self.completed, since) >= 1.5 * seconds
+        since = max(self.completed, since)
+        return self._rounds[0] > since and self.missed - since >= 1.5 * seconds
 
 
 class Bulk(Progress):
@@ -84,21 +93,33 @@ class _Paced:
     def _hangs(self, node: str) -> Flight:
         """Whether the call has waited for this node for its timeout, and it stays silent."""
         window, now, seconds, began = self.window, time.monotonic(), self.seconds, self.bulk.began
-        if window.doubts.get(node, -math.inf) < began or now < began + seconds * 3 / 4:
+        doubted, heard = window.doubts.get(node, -math.inf), self.session.pool.heard
+        if doubted < began or now < began + seconds * 3 / 4:
             return False
         if now < window.hangs.get(node, -math.inf) + seconds:
             return True
-        if address := self.session.view.addresses.get(node):
+        address = self.session.view.addresses.get(node)
+        if address and heard.get(address, -math.inf) < doubted:
             answer = yield Ask(now + seconds * GRACE, address, SESSION, PING)
             if isinstance(answer, Lost) and isinstance(answer.error, errors.TimeoutError):
+                # A node stops reading a session with many slow requests, but keeps answering them.
+                if time.monotonic() < heard.get(address, -math.inf) + seconds:
+                    return False
                 window.hangs[node] = now
                 return True
         window.doubts.pop(node, None)
         return False
 
+    def _advanced(self) -> float:
+        """When its call has last made progress that counts in its window.
+
+        The reads of several windows may wait for the same disk.
+        """
+        return max(self.bulk.began, -math.inf if self.request.has_outcome else self.bulk.completed)
+
     def _check(self) -> Flight:
         """Raises an error if it would only run out of time, like earlier requests of its call."""
-        if any(one.is_stuck(self.bulk.began, self.seconds) for one in (self.window, self.bulk)):
+        if any(one.is_stuck(self._advanced(), self.seconds) for one in (self.window, self.bulk)):
             raise self._stalled()
         for node in self.needed:
             if (yield from self._hangs(node)):
@@ -109,9 +130,10 @@ class _Paced:
         window, since = self.window, time.monotonic()
         while True:
             yield from self._check()
-            end = max(since, window.completed, window.missed) + self.seconds * (1 + GRACE)
+            latest = max(since, self._advanced(), window.completed, window.missed)
+            end = latest + self.seconds * (1 + GRACE)
             if time.monotonic() >= end:
-                self.bulk.missed = time.monotonic()
+                self.bulk.note_miss(since, time.monotonic())
                 raise self._stalled()
             answer = yield Ask(end, pace=window, size=self._size)
             if not isinstance(answer, Lost):
@@ -133,14 +155,22 @@ class _Paced:
         window.completed = self.bulk.completed = time.monotonic()
         window.answer_bytes = max(_size_of(result), window.answer_bytes * 7 // 8)
 
-    def _pause_after(self, error: errors.Error, refusals: int, began: float) -> float | None:
-        """The seconds before it is sent again. None: `error` is its result."""
+    def _pause_after(
+        self, error: errors.Error, refusals: int, began: float, sent: float
+    ) -> float | None:
+        """The seconds before it is sent again. None: `error` is its result.
+
+        Its first try began at `began`, and its latest at `sent`.
+        """
         now, pause_s = time.monotonic(), pace.pause_after(refusals)
         # After a timeout, the other keys of the call must be making progress.
         patience_s = self.seconds / (1 if isinstance(error, errors.BusyError) else 2)
         has_time = now + pause_s < max(began, self.bulk.completed) + patience_s
+        if isinstance(error, errors.TimeoutError) and not self.request.has_outcome:
+            has_time |= self.bulk.completed > sent  # rule 10
         if not has_time or isinstance(error, errors.TimeoutError):
-            self.window.missed = self.bulk.missed = now
+            self.window.note_miss(sent, now)
+            self.bulk.note_miss(sent, now)
             self.window.doubts.update(dict.fromkeys(self.needed, now))
         is_refusal = pace.is_refusal(error, writes=self.request.has_outcome)
         return pause_s if has_time and is_refusal else None
@@ -159,7 +189,7 @@ class _Paced:
                 if not (is_slow := type(error) in pace.TRANSIENT):
                     self._note_completion(None)
                     raise
-                if (pause_s := self._pause_after(error, refusals, began)) is None:
+                if (pause_s := self._pause_after(error, refusals, began, turn.began)) is None:
                     raise
             else:
                 self._note_completion(result)

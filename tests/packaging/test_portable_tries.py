@@ -9,7 +9,7 @@ from dkv._client import pace
 from dkv._client.calls import read_level
 from dkv._portable import pacing, proto, session, tables, tickets
 from dkv._portable.client import _first_map
-from dkv._portable.exchange import Lost, Pool
+from dkv._portable.exchange import PING, Lost, Pool
 from dkv._portable.operations import PUT, VALUE, Operations
 
 CODES = {name: code for name, code, _ in tables.ALL["errors"]}
@@ -154,6 +154,61 @@ def test_a_busy_write_with_an_unknown_outcome_is_not_sent_again(client):
     with pytest.raises(errors.BusyError):
         client.put({client.a: busy(outcome=3)})
     assert client.asked == [client.a]
+
+
+def bulk_get(client, bulk):
+    return Operations(client.session, 0, bulk).get("key", ALL, 5000, VALUE)
+
+
+def time_out(client, flight):
+    """Lets a flight that has been sent run out of time. Returns what it asks for next."""
+    client.now += 5
+    return flight.send(SILENT)
+
+
+@pytest.mark.parametrize("others_complete", [False, True])
+def test_a_late_read_is_sent_again_only_if_others_have_overtaken_it(client, others_complete):
+    flight = bulk_get(client, bulk := pacing.Bulk())
+    next(flight)
+    if others_complete:
+        bulk.completed = client.now + 0.1
+        assert time_out(client, flight).address == ""  # it pauses
+    else:
+        with pytest.raises(errors.TimeoutError):
+            time_out(client, flight)
+
+
+@pytest.mark.parametrize("silent_s", [1, 6])
+def test_a_node_that_answers_other_requests_does_not_hang(client, silent_s):
+    """The question for a sign of life can wait behind these requests."""
+    flight = bulk_get(client, bulk := pacing.Bulk())
+    next(flight)
+    with pytest.raises(errors.TimeoutError):
+        time_out(client, flight)
+    client.session.pool.heard[f"{client.a}:1"] = client.now - silent_s
+    flight = bulk_get(client, bulk)
+    assert next(flight).body == PING
+    if silent_s < 5:
+        assert flight.send(SILENT).address == f"{client.b}:1"
+    else:
+        with pytest.raises(errors.BusyError):
+            flight.send(SILENT)
+
+
+def test_a_read_waits_in_line_while_the_reads_of_other_owners_complete(client):
+    bulk, in_flight = pacing.Bulk(), []
+    while (ask := next(flight := bulk_get(client, bulk))).address:
+        in_flight.append(flight)
+    bulk.completed, client.now = client.now + 4, ask.deadline
+    assert flight.send(SILENT).pace is ask.pace
+
+
+@pytest.mark.parametrize(("sent", "is_stuck"), [(3, False), (6, True)])
+def test_a_late_part_of_the_first_round_is_not_a_second_round(sent, is_stuck):
+    progress = pacing.Progress()
+    progress.note_miss(0, 5)
+    progress.note_miss(sent, sent + 5)
+    assert progress.is_stuck(0, 5) == is_stuck
 
 
 def value(hlc, *missing):
