@@ -27,6 +27,10 @@ from dkv._portable.link import SESSION, Link, failure
 SLICE_S = 0.1
 """The longest sleep. So another thread can close the client, and Ctrl-C works on Windows."""
 
+WORK_S = 0.01
+"""Flights run for so long between two looks at the connections. Otherwise thousands that fail
+without I/O would use up the time of requests that wait to be sent."""
+
 HUNG_S = 1.0
 """A connection that has owed an answer for so long is replaced when nobody waits for it."""
 
@@ -269,30 +273,33 @@ class Exchange:
     # ---- flights ----
 
     def _resume(self) -> None:
-        while self._ready:
-            job, index, flight, reply = self._ready.popleft()
-            if job.is_abandoned:
-                continue
-            try:
-                ask = flight.send(reply)
-            except (StopIteration, errors.Error) as end:
-                end.__traceback__ = None
-                job.results[index] = end.value if isinstance(end, StopIteration) else end
-                job.left -= 1
-                if following := next(job.waiting, None):
-                    self._ready.append((job, *following, None))
-                elif not job.left:
-                    self._on_end(job)
-            else:
-                self._flights[ask] = job, index, flight
-                job.asks.add(ask)
-                self._due = min(self._due, ask.deadline, ask.since + ask.patience_s)
-                if ask.vigil:
-                    self._due = min(self._due, ask.since + ask.vigil.every_s)
-                if ask.address:
-                    self._enqueue(ask)
-                elif ask.pace:
-                    self._queues.setdefault(ask.pace, deque()).append(ask)
+        until = time.monotonic() + WORK_S
+        while self._ready and time.monotonic() < until:
+            self._step(*self._ready.popleft())
+
+    def _step(self, job: Job, index: int, flight: Flight, reply: Any) -> None:
+        if job.is_abandoned:
+            return
+        try:
+            ask = flight.send(reply)
+        except (StopIteration, errors.Error) as end:
+            end.__traceback__ = None
+            job.results[index] = end.value if isinstance(end, StopIteration) else end
+            job.left -= 1
+            if following := next(job.waiting, None):
+                self._ready.append((job, *following, None))
+            elif not job.left:
+                self._on_end(job)
+        else:
+            self._flights[ask] = job, index, flight
+            job.asks.add(ask)
+            self._due = min(self._due, ask.deadline, ask.since + ask.patience_s)
+            if ask.vigil:
+                self._due = min(self._due, ask.since + ask.vigil.every_s)
+            if ask.address:
+                self._enqueue(ask)
+            elif ask.pace:
+                self._queues.setdefault(ask.pace, deque()).append(ask)
 
     def _admit(self) -> None:
         for pace, queue in tuple(self._queues.items()):
@@ -301,7 +308,7 @@ class Exchange:
                     if not (turn := pace.begin(self, queue[0].size())):
                         break
                     self._end(queue[0], turn)
-                    self._resume()
+                    self._step(*self._ready.pop())  # at once, because it now holds the room
                 queue.popleft()
             else:
                 del self._queues[pace]

@@ -10,7 +10,7 @@ from processes import PATIENCE_S
 
 from dkv import _core, _net, errors
 from dkv._portable import core, net, proto, tables
-from dkv._portable.exchange import Ask, Exchange, Job, Pool
+from dkv._portable.exchange import WORK_S, Ask, Exchange, Job, Pool
 
 SEEDS = [0, pytest.param(1, marks=pytest.mark.release), pytest.param(2, marks=pytest.mark.release)]
 
@@ -191,3 +191,17 @@ def test_requests_count_as_unsent_only_after_the_orderly_end_of_their_session(en
         while not exchange.is_idle:
             exchange.turn(1)
     assert {job.results[0].was_sent for job in jobs} == {end != "stops"}
+
+
+def test_flights_that_end_without_io_leave_time_for_the_connections():
+    def flight():
+        time.sleep(WORK_S)
+        return (yield from ())
+
+    exchange, job = Exchange(Pool((None, None, None), b"")), Job((flight() for _ in range(5)), 5)
+    exchange.start(job)
+    exchange.turn(0)
+    assert job.left
+    while not exchange.is_idle:
+        exchange.turn(0)
+    assert not job.left
