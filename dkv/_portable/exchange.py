@@ -78,6 +78,8 @@ class Ask:
     vigil: Vigil | None = None
     pace: Pace | None = None
     size: Callable[[], int] = int
+    makes_way: bool = False
+    """The flight may go on for long, so it no longer counts in the window of its job."""
     since: float = field(default_factory=time.monotonic)
     was_sent: bool = False
     line: "_Line | None" = None
@@ -91,6 +93,8 @@ class Job:
         self.waiting, self.left, self.window = enumerate(flights), n, window
         self.results: list[Any] = [None] * n
         self.asks: set[Ask] = set()
+        self.aside: set[int] = set()
+        """The indices of the flights that have made way."""
         self.is_abandoned = False
 
 
@@ -286,9 +290,9 @@ class Exchange:
             end.__traceback__ = None
             job.results[index] = end.value if isinstance(end, StopIteration) else end
             job.left -= 1
-            if following := next(job.waiting, None):
-                self._ready.append((job, *following, None))
-            elif not job.left:
+            if index not in job.aside:
+                self._follow(job)
+            if not job.left:
                 self._on_end(job)
         else:
             self._flights[ask] = job, index, flight
@@ -300,6 +304,13 @@ class Exchange:
                 self._enqueue(ask)
             elif ask.pace:
                 self._queues.setdefault(ask.pace, deque()).append(ask)
+            if ask.makes_way and index not in job.aside:
+                job.aside.add(index)
+                self._follow(job)
+
+    def _follow(self, job: Job) -> None:
+        if following := next(job.waiting, None):
+            self._ready.append((job, *following, None))
 
     def _admit(self) -> None:
         for pace, queue in tuple(self._queues.items()):

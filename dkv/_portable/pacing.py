@@ -21,6 +21,9 @@ FIRST_ANSWER_BYTES = 64 << 10
 GRACE = 1 / 8
 """The part of a timeout that a node has for a sign of life, and that a request waits longer."""
 
+LATE_READS = 6
+"""How often a read that has timed out is sent again. A disk may have stalled for good."""
+
 _QUORUM, _ALL = 2, 3
 
 
@@ -78,6 +81,8 @@ class _Paced:
         is_shared, self.own_bytes = request.needs_all, request.size
         needs_all = is_shared or level == _ALL or len(replicas) <= 1 + (level == _QUORUM)
         self.needed = replicas if needs_all else ()
+        self.misses = 0
+        """How often it has timed out, if it is a read."""
         kind = "" if is_shared else replicas[0], request.writes, self.own_bytes > pace.SMALL_BYTES
         self.window: Window = session.windows.get(kind) or session.windows.setdefault(
             kind, Window()
@@ -102,7 +107,7 @@ class _Paced:
         if address and heard.get(address, -math.inf) < doubted:
             answer = yield Ask(now + seconds * GRACE, address, SESSION, PING)
             if isinstance(answer, Lost) and isinstance(answer.error, errors.TimeoutError):
-                # A node stops reading a session with many slow requests, but keeps answering them.
+                # The question may wait behind slow requests. Their answers are signs of life too.
                 if time.monotonic() < heard.get(address, -math.inf) + seconds:
                     return False
                 window.hangs[node] = now
@@ -111,7 +116,7 @@ class _Paced:
         return False
 
     def _advanced(self) -> float:
-        """When its call has last made progress that counts in its window.
+        """When its call began, or for a read, when any key of the call has last completed.
 
         The reads of several windows may wait for the same disk.
         """
@@ -163,11 +168,13 @@ class _Paced:
         Its first try began at `began`, and its latest at `sent`.
         """
         now, pause_s = time.monotonic(), pace.pause_after(refusals)
-        # After a timeout, the other keys of the call must be making progress.
+        # After a timeout, the other keys of the call must be making progress: lately, or in the
+        # case of a read, at any time since it was sent.
         patience_s = self.seconds / (1 if isinstance(error, errors.BusyError) else 2)
         has_time = now + pause_s < max(began, self.bulk.completed) + patience_s
         if isinstance(error, errors.TimeoutError) and not self.request.has_outcome:
-            has_time |= self.bulk.completed > sent  # rule 10
+            self.misses += 1
+            has_time = (has_time or self.bulk.completed > sent) and self.misses <= LATE_READS
         if not has_time or isinstance(error, errors.TimeoutError):
             self.window.note_miss(sent, now)
             self.bulk.note_miss(sent, now)
@@ -198,7 +205,7 @@ class _Paced:
                 return result
             finally:
                 window.end(turn, is_refused=is_slow)
-            yield Ask(time.monotonic() + pause_s)
+            yield Ask(time.monotonic() + pause_s, makes_way=self.misses > 0)
         raise AssertionError
 
 

@@ -205,3 +205,17 @@ def test_flights_that_end_without_io_leave_time_for_the_connections():
     while not exchange.is_idle:
         exchange.turn(0)
     assert not job.left
+
+
+@pytest.mark.parametrize(("makes_way", "order"), [(False, "aabbcc"), (True, "ababcc")])
+def test_a_flight_makes_way_for_one_other(makes_way, order):
+    def flight(name):
+        steps.append(name)
+        yield Ask(0, makes_way=makes_way and name == "a")
+        steps.append(name)
+
+    steps, exchange = [], Exchange(Pool((None, None, None), b""))
+    exchange.start(Job(map(flight, "abc"), 3, 1))
+    while not exchange.is_idle:
+        exchange.turn(0)
+    assert "".join(steps) == order

@@ -178,6 +178,20 @@ def test_a_late_read_is_sent_again_only_if_others_have_overtaken_it(client, othe
             time_out(client, flight)
 
 
+def test_a_read_that_stays_late_makes_way_for_other_keys_and_is_given_up(client):
+    flight, pauses = bulk_get(client, bulk := pacing.Bulk()), []
+    ask = next(flight)
+    with pytest.raises(errors.TimeoutError):
+        for _ in range(100):
+            if ask.body == PING or not ask.address:
+                pauses += [] if ask.address else [ask]
+                ask = flight.send({})
+            else:
+                bulk.completed = client.now + 0.1
+                ask = time_out(client, flight)
+    assert [pause.makes_way for pause in pauses] == 6 * [True]
+
+
 @pytest.mark.parametrize("silent_s", [1, 6])
 def test_a_node_that_answers_other_requests_does_not_hang(client, silent_s):
     """The question for a sign of life can wait behind these requests."""
