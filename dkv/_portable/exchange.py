@@ -93,9 +93,16 @@ class Job:
         self.waiting, self.left, self.window = enumerate(flights), n, window
         self.results: list[Any] = [None] * n
         self.asks: set[Ask] = set()
-        self.aside: set[int] = set()
-        """The indices of the flights that have made way."""
+        self._aside: set[int] = set()
         self.is_abandoned = False
+
+    def successor(self, index: int, *, has_ended: bool) -> tuple[int, Flight] | None:
+        """The flight that takes the place of one that has ended or makes way. Each has only one."""
+        if index in self._aside:
+            return None
+        if not has_ended:
+            self._aside.add(index)
+        return next(self.waiting, None)
 
 
 class Pool:
@@ -290,8 +297,7 @@ class Exchange:
             end.__traceback__ = None
             job.results[index] = end.value if isinstance(end, StopIteration) else end
             job.left -= 1
-            if index not in job.aside:
-                self._follow(job)
+            self._follow(job, index, has_ended=True)
             if not job.left:
                 self._on_end(job)
         else:
@@ -304,12 +310,11 @@ class Exchange:
                 self._enqueue(ask)
             elif ask.pace:
                 self._queues.setdefault(ask.pace, deque()).append(ask)
-            if ask.makes_way and index not in job.aside:
-                job.aside.add(index)
-                self._follow(job)
+            if ask.makes_way:
+                self._follow(job, index, has_ended=False)
 
-    def _follow(self, job: Job) -> None:
-        if following := next(job.waiting, None):
+    def _follow(self, job: Job, index: int, *, has_ended: bool) -> None:
+        if following := job.successor(index, has_ended=has_ended):
             self._ready.append((job, *following, None))
 
     def _admit(self) -> None:

@@ -4,7 +4,7 @@ The portable client turns calls into requests, and replies into results. The sim
 (csrc/simulator/sim/clients.c) routes and repeats the requests, by the rules of the compiled one.
 
 An operation is a *flight*, as in dkv/_portable/exchange.py. Here it yields the number of a
-simulated operation to wait for its end, or an `Ask` for a pause.
+simulated operation to wait for its end, or an `Ask` for a pause or for a node's sign of life.
 """
 
 import asyncio
@@ -57,7 +57,7 @@ class GuestSession:
         self.last_seen, self.reads, self.passed_over = Version(0, 0), 0, 0
         self.is_closed = False
         self.windows: dict[Any, Any] = {}
-        self.pool = SimpleNamespace(mark={})
+        self.pool = SimpleNamespace(mark={}, heard={})
         self._flying: dict[int | Ask, _Flying] = {}
         self._queues: dict[Pace, deque[Ask]] = {}
 
@@ -68,8 +68,9 @@ class GuestSession:
 
     @property
     def view(self) -> Any:
-        """For dkv/_portable/pacing.py."""
-        return SimpleNamespace(ring=self.world.ring._native, addresses={})
+        """For dkv/_portable/pacing.py. A node's address is its name."""
+        addresses = {node: node for node in self.world._index}
+        return SimpleNamespace(ring=self.world.ring._native, addresses=addresses)
 
     def check_open(self) -> None:
         """Raises an error after `close`."""
@@ -146,10 +147,13 @@ class GuestSession:
         reply = self.scheduler.native.shares(self.world._index[node], first, differ, bounds)
         return proto.completed("SharesReply", proto.decode("SharesReply", reply))
 
-    def _reach(self, node: str, timeout_ms: int) -> Flight:
+    def _is_silent(self, node: str) -> bool:
         native, index = self.scheduler.native, self.world._index[node]
+        return bool(native.client_cuts(self.number, index)) or native.state(index) == "paused"
+
+    def _reach(self, node: str, timeout_ms: int) -> Flight:
         deadline = time.monotonic() + timeout_ms / 1000
-        while native.client_cuts(self.number, index) or native.state(index) == "paused":
+        while self._is_silent(node):
             if time.monotonic() >= deadline:
                 raise errors.TimeoutError(f"{node} has not answered in time")
             yield Ask(min(deadline, time.monotonic() + PATIENCE_S))
@@ -189,12 +193,15 @@ class GuestSession:
     run = Session.run
 
     def _fly(self, flying: _Flying, answer: object) -> None:
-        """Runs a flight until it waits. When it has ended, the next one of its job begins."""
+        """Runs a flight until it waits. When it ends or makes way, the next one begins."""
         job, index, flight, on_end = flying
         while True:
+            has_ended = True
             try:
-                self._await(flight.send(answer), (job, index, flight, on_end))
-                return
+                self._await(awaited := flight.send(answer), (job, index, flight, on_end))
+                if isinstance(awaited, int) or not awaited.makes_way:
+                    return
+                has_ended = False
             except StopIteration as end:
                 job.results[index] = end.value
             except errors.Error as error:
@@ -202,8 +209,8 @@ class GuestSession:
             except Exception as error:  # it would hit whichever actor is running the world
                 job.results[index] = errors.InternalError(repr(error))
                 job.results[index].__cause__ = error
-            job.left -= 1
-            if not (following := next(job.waiting, None)):
+            job.left -= has_ended
+            if not (following := job.successor(index, has_ended=has_ended)):
                 break
             (index, flight), answer = following, None
         if not job.left:
@@ -213,6 +220,9 @@ class GuestSession:
         self._flying[awaited] = flying
         if isinstance(awaited, int):
             self.scheduler.on_end[awaited] = functools.partial(self._go_on, awaited, None)
+            return
+        if awaited.address and not self._is_silent(awaited.address):
+            self.scheduler.later(0, functools.partial(self._go_on, awaited, {}))
             return
         late = Lost(errors.TimeoutError("the pause is over"), False)
         go_on = functools.partial(self._go_on, awaited, late)
