@@ -19,6 +19,7 @@ KINDS = (
     "test",
     "clang",
     "long",
+    "ci",
     "release",
     "stages",
     "bench",
