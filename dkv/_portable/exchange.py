@@ -5,13 +5,14 @@ Each blocking call has its own `Exchange`, which borrows connections from the cl
 there are no locks, and the blocking client has no thread.
 """
 
+import itertools
 import math
 import os
 import selectors
 import struct
 import time
 from collections import deque
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -79,7 +80,7 @@ class Ask:
     pace: Pace | None = None
     size: Callable[[], int] = int
     makes_way: bool = False
-    """The flight may go on for long, so it no longer counts in the window of its job."""
+    """After this pause, the flight waits until all others of its job have ended or made way."""
     since: float = field(default_factory=time.monotonic)
     was_sent: bool = False
     line: "_Line | None" = None
@@ -90,19 +91,35 @@ class Job:
     """Flights of which `window` run at once. `results` gets the result or error of each."""
 
     def __init__(self, flights: Iterable[Flight], n: int, window: int = WINDOW) -> None:
-        self.waiting, self.left, self.window = enumerate(flights), n, window
+        self._waiting: Iterator[tuple[int, Flight]] = enumerate(flights)
+        self.left, self._window = n, window
         self.results: list[Any] = [None] * n
         self.asks: set[Ask] = set()
-        self._aside: set[int] = set()
+        self._aside: list[tuple[int, Flight]] = []
         self.is_abandoned = False
 
-    def successor(self, index: int, *, has_ended: bool) -> tuple[int, Flight] | None:
-        """The flight that takes the place of one that has ended or makes way. Each has only one."""
-        if index in self._aside:
-            return None
-        if not has_ended:
-            self._aside.add(index)
-        return next(self.waiting, None)
+    def first(self) -> list[tuple[int, Flight]]:
+        """The flights that begin at once, with their indexes."""
+        return list(itertools.islice(self._waiting, self._window))
+
+    def end(self, index: int, result: object) -> list[tuple[int, Flight]]:
+        """Records a flight's result, and returns the flights that go on in its place."""
+        self.results[index] = result
+        self.left -= 1
+        return self._successors()
+
+    def set_aside(self, index: int, flight: Flight) -> list[tuple[int, Flight]]:
+        """Like `end`, for a flight that makes way."""
+        self._aside.append((index, flight))
+        return self._successors()
+
+    def _successors(self) -> list[tuple[int, Flight]]:
+        if following := next(self._waiting, None):
+            return [following]
+        if len(self._aside) < self.left:
+            return []
+        self._waiting, self._aside = iter(self._aside), []
+        return self.first()
 
 
 class Pool:
@@ -225,8 +242,7 @@ class Exchange:
 
     def start(self, job: Job) -> None:
         """The job begins with the next turn."""
-        for _ in range(min(job.window, job.left)):
-            self._ready.append((job, *next(job.waiting), None))
+        self._begin(job, job.first())
 
     def abandon(self, job: Job) -> None:
         """Ends a job without results."""
@@ -283,6 +299,10 @@ class Exchange:
 
     # ---- flights ----
 
+    def _begin(self, job: Job, flights: list[tuple[int, Flight]]) -> None:
+        for index, flight in flights:
+            self._ready.append((job, index, flight, None))
+
     def _resume(self) -> None:
         until = time.monotonic() + WORK_S
         while self._ready and time.monotonic() < until:
@@ -295,9 +315,7 @@ class Exchange:
             ask = flight.send(reply)
         except (StopIteration, errors.Error) as end:
             end.__traceback__ = None
-            job.results[index] = end.value if isinstance(end, StopIteration) else end
-            job.left -= 1
-            self._follow(job, index, has_ended=True)
+            self._begin(job, job.end(index, end.value if isinstance(end, StopIteration) else end))
             if not job.left:
                 self._on_end(job)
         else:
@@ -310,12 +328,6 @@ class Exchange:
                 self._enqueue(ask)
             elif ask.pace:
                 self._queues.setdefault(ask.pace, deque()).append(ask)
-            if ask.makes_way:
-                self._follow(job, index, has_ended=False)
-
-    def _follow(self, job: Job, index: int, *, has_ended: bool) -> None:
-        if following := job.successor(index, has_ended=has_ended):
-            self._ready.append((job, *following, None))
 
     def _admit(self) -> None:
         for pace, queue in tuple(self._queues.items()):
@@ -356,7 +368,11 @@ class Exchange:
                 self._lines.pop(ask if ask.method != SESSION else ask.address, None)
                 line.link.close()
         ask.line, ask.body = None, b""
-        if reply is not None:
+        if reply is None:
+            return
+        if ask.makes_way:
+            self._begin(job, job.set_aside(index, flight))
+        else:
             self._ready.append((job, index, flight, reply))
 
     def _expire(self) -> None:

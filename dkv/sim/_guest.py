@@ -9,7 +9,6 @@ simulated operation to wait for its end, or an `Ask` for a pause or for a node's
 
 import asyncio
 import functools
-import itertools
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -165,10 +164,7 @@ class GuestSession:
         """Begins the job. `on_end` must not wait."""
         self.check_open()
         self.scheduler.check()
-        if not job.left:
-            on_end()
-        for index, flight in list(itertools.islice(job.waiting, job.window)):
-            self._fly((job, index, flight, on_end), None)
+        self._fly(job, job.first(), on_end)
         return job
 
     def abandon(self, job: Job) -> None:
@@ -192,27 +188,28 @@ class GuestSession:
 
     run = Session.run
 
-    def _fly(self, flying: _Flying, answer: object) -> None:
-        """Runs a flight until it waits. When it ends or makes way, the next one begins."""
-        job, index, flight, on_end = flying
-        while True:
-            has_ended = True
+    def _fly(
+        self,
+        job: Job,
+        flights: list[tuple[int, Flight]],
+        on_end: Callable[[], object],
+        answer: object = None,
+    ) -> None:
+        """Runs flights until they wait, and likewise their successors. The first gets `answer`."""
+        ready = deque(flights)
+        while ready:
+            index, flight = ready.popleft()
             try:
-                self._await(awaited := flight.send(answer), (job, index, flight, on_end))
-                if isinstance(awaited, int) or not awaited.makes_way:
-                    return
-                has_ended = False
+                self._await(flight.send(answer), (job, index, flight, on_end))
             except StopIteration as end:
-                job.results[index] = end.value
+                ready += job.end(index, end.value)
             except errors.Error as error:
-                job.results[index] = error
+                ready += job.end(index, error)
             except Exception as error:  # it would hit whichever actor is running the world
-                job.results[index] = errors.InternalError(repr(error))
-                job.results[index].__cause__ = error
-            job.left -= has_ended
-            if not (following := job.successor(index, has_ended=has_ended)):
-                break
-            (index, flight), answer = following, None
+                failure = errors.InternalError(repr(error))
+                failure.__cause__ = error
+                ready += job.end(index, failure)
+            answer = None
         if not job.left:
             on_end()
 
@@ -231,8 +228,13 @@ class GuestSession:
             self._queues.setdefault(awaited.pace, deque()).append(awaited)
 
     def _resume(self, awaited: int | Ask, answer: object) -> None:
-        if flying := self._flying.pop(awaited, None):
-            self._fly(flying, answer)
+        if not (flying := self._flying.pop(awaited, None)):
+            return
+        job, index, flight, on_end = flying
+        if isinstance(awaited, Ask) and awaited.makes_way:
+            self._fly(job, job.set_aside(index, flight), on_end)
+        else:
+            self._fly(job, [(index, flight)], on_end, answer)
 
     def _go_on(self, awaited: int | Ask, answer: object) -> None:
         """Resumes a flight, and then those for which its window now has room."""

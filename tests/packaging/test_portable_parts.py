@@ -207,15 +207,18 @@ def test_flights_that_end_without_io_leave_time_for_the_connections():
     assert not job.left
 
 
-@pytest.mark.parametrize(("makes_way", "order"), [(False, "aabbcc"), (True, "ababcc")])
-def test_a_flight_makes_way_for_one_other(makes_way, order):
+@pytest.mark.parametrize(
+    ("making_way", "window", "order"),
+    [("", 1, "aAbBcC"), ("a", 1, "abBcCA"), ("a", 3, "abcBCA"), ("abc", 2, "abcABC")],
+)
+def test_a_flight_that_makes_way_goes_on_after_the_others(making_way, window, order):
     def flight(name):
         steps.append(name)
-        yield Ask(0, makes_way=makes_way and name == "a")
-        steps.append(name)
+        yield Ask(0, makes_way=name in making_way)
+        steps.append(name.upper())
 
     steps, exchange = [], Exchange(Pool((None, None, None), b""))
-    exchange.start(Job(map(flight, "abc"), 3, 1))
+    exchange.start(Job(map(flight, "abc"), 3, window))
     while not exchange.is_idle:
         exchange.turn(0)
     assert "".join(steps) == order

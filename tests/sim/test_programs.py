@@ -539,15 +539,3 @@ def test_the_log_keeps_the_latest_calls(monkeypatch):
     for call in [functools.partial(world.client().increment, "visits")] * 8:
         call()
     assert ([one.result for one in world._log.calls], world._log.n_calls) == (list("45678"), 8)
-
-
-@pytest.mark.parametrize("writes", [False, True])
-def test_a_hung_node_fails_only_those_keys_of_a_bulk_call_that_need_it(writes):
-    items = dict.fromkeys((f"k{i}" for i in range(3000)), b"v")
-    with World(6, seed=1, trace=False) as world, world.client(timeout=2) as client:
-        client.put_many(items)
-        world.pause("n1")
-        with pytest.raises(dkv.Error) as caught:
-            client.put_many(items) if writes else client.get_many(items, read="all")
-        ring = world.ring
-        assert set(caught.value.failures) == {key for key in items if "n1" in ring.replicas(key)}

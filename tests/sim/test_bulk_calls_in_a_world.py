@@ -1,0 +1,44 @@
+"""In a world, a faulty node fails only those keys of a bulk call that need it."""
+
+import pytest
+
+import dkv
+from dkv.sim import World
+
+
+def items_of(n, value=b"v"):
+    return dict.fromkeys((f"k{i}" for i in range(n)), value)
+
+
+def failures_of(client, items, writes=False):
+    try:
+        client.put_many(items) if writes else client.get_many(items, read="all")
+    except dkv.Error as error:
+        return error.failures
+    return {}
+
+
+def keys_on(world, node, items):
+    ring = world.ring
+    return {key for key in items if node in ring.replicas(key)}
+
+
+@pytest.mark.parametrize("timeout", [0.5, 2])
+@pytest.mark.parametrize("writes", [False, True])
+def test_a_hung_node(writes, timeout):
+    """The other nodes notice it before the longer timeout, but not before the shorter one."""
+    items = items_of(3000)
+    with World(6, seed=1, trace=False) as world, world.client(timeout=timeout) as client:
+        client.put_many(items)
+        world.pause("n1")
+        assert set(failures_of(client, items, writes)) == keys_on(world, "n1", items)
+
+
+@pytest.mark.slow
+def test_a_stalled_disk_and_large_values():
+    items = items_of(600, bytes(100_000))
+    with World(6, seed=1, trace=False) as world, world.client(timeout=2) as client:
+        client.put_many(items)
+        world.slow_disk("n1", latency=60)
+        client.put_many(items, write="quorum")
+        assert set(failures_of(client, items)) == keys_on(world, "n1", items)
