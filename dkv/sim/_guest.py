@@ -218,14 +218,23 @@ class GuestSession:
         if isinstance(awaited, int):
             self.scheduler.on_end[awaited] = functools.partial(self._go_on, awaited, None)
             return
-        if awaited.address and not self._is_silent(awaited.address):
+        if awaited.address and self._gives_sign_of_life(awaited.address):
             self.scheduler.later(0, functools.partial(self._go_on, awaited, {}))
             return
-        late = Lost(errors.TimeoutError("the pause is over"), False)
-        go_on = functools.partial(self._go_on, awaited, late)
-        self.scheduler.later(awaited.deadline - time.monotonic(), go_on)
+        expire = functools.partial(self._expire, awaited)
+        self.scheduler.later(awaited.deadline - time.monotonic(), expire)
         if awaited.pace:
             self._queues.setdefault(awaited.pace, deque()).append(awaited)
+
+    def _gives_sign_of_life(self, node: str) -> bool:
+        """The machine of a killed process does: it refuses the connection."""
+        is_off = self.world._log.lasts("power_cut", node) and not self.world.alive(node)
+        return not is_off and not self._is_silent(node)
+
+    def _expire(self, ask: Ask) -> None:
+        """A node that has come back meanwhile answers the question that has waited for it."""
+        is_back = ask.address and self._gives_sign_of_life(ask.address)
+        self._go_on(ask, {} if is_back else Lost(errors.TimeoutError("the pause is over"), False))
 
     def _resume(self, awaited: int | Ask, answer: object) -> None:
         if not (flying := self._flying.pop(awaited, None)):

@@ -63,6 +63,10 @@ class Log:
         if name in _LASTING:
             self._lasting.append(self.faults[-1])
 
+    def lasts(self, name: str, target: str) -> bool:
+        """Whether such a fault has begun and not ended."""
+        return any((one.name, one.target) == (name, target) for one in self._lasting)
+
     def end_faults(self, names: Iterable[str], target: str, time: float) -> None:
         """Ends the faults of these kinds. An empty `target` stands for all."""
         for one in self._lasting:

@@ -1,8 +1,11 @@
 """In a world, a faulty node fails only those keys of a bulk call that need it."""
 
+import time
+
 import pytest
 
 import dkv
+from dkv._portable.exchange import WINDOW
 from dkv.sim import World
 
 
@@ -23,12 +26,10 @@ def keys_on(world, node, items):
     return {key for key in items if node in ring.replicas(key)}
 
 
-@pytest.mark.parametrize("timeout", [0.5, 2])
 @pytest.mark.parametrize("writes", [False, True])
-def test_a_hung_node(writes, timeout):
-    """The other nodes notice it before the longer timeout, but not before the shorter one."""
+def test_a_hung_node(writes):
     items = items_of(3000)
-    with World(6, seed=1, trace=False) as world, world.client(timeout=timeout) as client:
+    with World(6, seed=1, trace=False) as world, world.client(timeout=2) as client:
         client.put_many(items)
         world.pause("n1")
         assert set(failures_of(client, items, writes)) == keys_on(world, "n1", items)
@@ -42,3 +43,23 @@ def test_a_stalled_disk_and_large_values():
         world.slow_disk("n1", latency=60)
         client.put_many(items, write="quorum")
         assert set(failures_of(client, items)) == keys_on(world, "n1", items)
+
+
+def test_a_node_that_resumes_while_it_is_asked_for_a_sign_of_life_does_not_hang():
+    items = items_of(1500)
+    with World(6, seed=1, trace=False) as world, world.client(timeout=2) as client:
+        client.put_many(items)
+        world.pause("n1")
+        world.spawn(lambda: (time.sleep(2.3), world.resume("n1")))
+        assert not failures_of(client, items)
+
+
+@pytest.mark.parametrize("fault", ["pause", "power_cut"])
+def test_writes_for_a_silent_node_stop_after_the_first_that_time_out(fault):
+    items = items_of(1500)
+    with World(6, seed=1, trace=False) as world, world.client(timeout=0.5) as client:
+        client.put_many(items)
+        getattr(world, fault)("n1")
+        failures = failures_of(client, items, writes=True)
+        assert set(failures) == keys_on(world, "n1", items)
+        assert sum(error.outcome == "unknown" for error in failures.values()) <= WINDOW
