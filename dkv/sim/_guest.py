@@ -199,6 +199,7 @@ class GuestSession:
         ready = deque(flights)
         while ready:
             index, flight = ready.popleft()
+            self.scheduler.excuse_glances()
             try:
                 self._await(flight.send(answer), (job, index, flight, on_end))
             except StopIteration as end:

@@ -194,6 +194,10 @@ class Scheduler:
             )
         return self.now_ns
 
+    def excuse_glances(self) -> None:
+        """The program is in a call of a client, which reads the clock for each of its keys."""
+        self._glances = 0
+
     def allow(self, seconds: float) -> None:
         """The next seconds pass on purpose, so they do not make the program stuck."""
         self.limit_ns += round(seconds * NS)

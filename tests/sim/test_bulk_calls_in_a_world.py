@@ -6,7 +6,7 @@ import pytest
 
 import dkv
 from dkv._portable.exchange import WINDOW
-from dkv.sim import World
+from dkv.sim import World, _scheduler
 
 
 def items_of(n, value=b"v"):
@@ -63,3 +63,9 @@ def test_writes_for_a_silent_node_stop_after_the_first_that_time_out(fault):
         failures = failures_of(client, items, writes=True)
         assert set(failures) == keys_on(world, "n1", items)
         assert sum(error.outcome == "unknown" for error in failures.values()) <= WINDOW
+
+
+def test_a_large_call_is_no_loop_around_the_clock(monkeypatch):
+    monkeypatch.setattr(_scheduler, "GLANCES_MAX", 1000)
+    with World(3, seed=1, trace=False) as world, world.client() as client:
+        assert not failures_of(client, items_of(1000), writes=True)
