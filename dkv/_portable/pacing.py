@@ -83,6 +83,9 @@ class _Paced:
         self.needed = replicas if needs_all else ()
         self.misses = 0
         """How often it has timed out, if it is a read."""
+        self.missed = bulk.began
+        self.timeout: errors.Error | None = None
+        """When it last has, and with which error."""
         kind = "" if is_shared else replicas[0], request.writes, self.own_bytes > pace.SMALL_BYTES
         self.window: Window = session.windows.get(kind) or session.windows.setdefault(
             kind, Window()
@@ -93,7 +96,7 @@ class _Paced:
         return self.own_bytes + pace.REQUEST_BYTES + answer_bytes
 
     def _stalled(self) -> errors.Error:
-        return pace.stalled(self.seconds, writes=self.request.has_outcome)
+        return self.timeout or pace.stalled(self.seconds, writes=self.request.has_outcome)
 
     def _hangs(self, node: str) -> Flight:
         """Whether the call has waited for this node for its timeout, and it stays silent."""
@@ -169,12 +172,13 @@ class _Paced:
         """
         now, pause_s = time.monotonic(), pace.pause_after(refusals)
         # After a timeout, the other keys of the call must be making progress: lately, or in the
-        # case of a read, at any time since it was sent.
+        # case of a read, at any time since its previous timeout. Late reads are sent again
+        # together, so the last of them may have had no others beside it.
         patience_s = self.seconds / (1 if isinstance(error, errors.BusyError) else 2)
         has_time = now + pause_s < max(began, self.bulk.completed) + patience_s
         if isinstance(error, errors.TimeoutError) and not self.request.has_outcome:
-            self.misses += 1
-            has_time = (has_time or self.bulk.completed > sent) and self.misses <= LATE_READS
+            has_time = (has_time or self.bulk.completed > self.missed) and self.misses < LATE_READS
+            self.misses, self.missed, self.timeout = self.misses + 1, now, error
         if not has_time or isinstance(error, errors.TimeoutError):
             self.window.note_miss(sent, now)
             self.bulk.note_miss(sent, now)

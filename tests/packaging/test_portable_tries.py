@@ -178,6 +178,14 @@ def test_a_late_read_is_sent_again_only_if_others_have_overtaken_it(client, othe
             time_out(client, flight)
 
 
+def test_a_late_read_is_sent_again_if_others_have_completed_while_it_waited_for_its_turn(client):
+    flight = bulk_get(client, bulk := pacing.Bulk())
+    client.now = bulk.completed = client.now + 0.1
+    client.now += 0.1
+    next(flight)
+    assert time_out(client, flight).makes_way
+
+
 def test_a_read_that_stays_late_makes_way_for_other_keys_and_is_given_up(client):
     flight, pauses = bulk_get(client, bulk := pacing.Bulk()), []
     ask = next(flight)

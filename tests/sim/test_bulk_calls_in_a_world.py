@@ -42,7 +42,9 @@ def test_a_stalled_disk_and_large_values():
         client.put_many(items)
         world.slow_disk("n1", latency=60)
         client.put_many(items, write="quorum")
-        assert set(failures_of(client, items)) == keys_on(world, "n1", items)
+        failures = failures_of(client, items)
+        assert set(failures) == keys_on(world, "n1", items)
+        assert dkv.TimeoutError in map(type, failures.values())  # they were sent
 
 
 def test_a_node_that_resumes_while_it_is_asked_for_a_sign_of_life_does_not_hang():
