@@ -142,15 +142,17 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
     int err = check_record(record);
     if (err) return err;
     uint32_t len = dkv_log_length(record);
-    err = dkv_store_check_started(store, record->kind, len);
-    if (err) return err;
-    err = dkv_append_reserve_waiter(&store->append);
-    if (err) return err;
     dkv_key_hash hash = dkv_record_hash(record);
     dkv_replaced_prefetch(&store->replaced, hash);
     dkv_index_entry old = {0};
     bool known = dkv_index_get(&store->index, hash, &old);
     int order = known ? dkv_version_cmp(record->version, old.version) : 1;
+    /* A read sends a record again only to await its sync. If the log is stuck, none will come. */
+    bool needs_room = order != 0 || store->append.full;
+    err = needs_room ? dkv_store_check_started(store, record->kind, len)
+                     : dkv_store_admits_use(store, DKV_USE_READ, 0);
+    if (!err) err = dkv_append_reserve_waiter(&store->append);
+    if (err) return err;
     if (order == 0 && contradicts(&old, record, len)) return DKV_ERR_DATA_LOSS;
     if (order > 0) {
         err = append_whole(store, hash, record, known ? &old : NULL);
