@@ -66,10 +66,6 @@ for i = 3, #KEYS do
         return {ARGV[i], job}
     end
 end"""
-_RENEW = """
-redis.call('ZREM', KEYS[1], ARGV[1])
-redis.call('ZADD', KEYS[1], ARGV[2], ARGV[1])
-redis.call('LPUSH', KEYS[2], ARGV[1])"""
 _RESTORE = """
 for i, job in ipairs(cjson.decode(ARGV[1])) do
     if job.lists and redis.call('HDEL', KEYS[1], job.tag) == 1 then
@@ -82,6 +78,13 @@ _abandoned = {}  # the delivery tags of closed channels, and when their jobs are
 _finished = set()  # those whose acknowledgement has failed
 
 
+def _ask_for_room(client, key):
+    # A full store accepts a worker's small writes for ten seconds after a plain pop. It also
+    # accepts a script that begins with a removal, which can push something to pop.
+    client.eval("redis.call('LREM', KEYS[1], 0, '') redis.call('LPUSH', KEYS[1], 'x')", 1, key)
+    client.rpop(key)
+
+
 class _QoS(kombu_redis.QoS):
     restored_at = 0
 
@@ -92,12 +95,11 @@ class _QoS(kombu_redis.QoS):
             virtual.QoS.append(self, message, delivery_tag)
             if not isinstance(error, redis.OutOfMemoryError):
                 return
-            # A full store accepts a script that first removes, and results only after a plain pop.
             index = self.channel.global_keyprefix + self.unacked_index_key
             client = redis.Redis(connection_pool=self.channel.pool)
             with contextlib.suppress(redis.RedisError):
-                client.eval(_RENEW, 2, index, f"{index}.renewed", delivery_tag, time.time())
-                client.rpop(f"{index}.renewed")
+                _ask_for_room(client, f"{index}.room")
+                client.zadd(index, {delivery_tag: time.time()})
 
     def ack(self, delivery_tag):
         try:

@@ -194,6 +194,13 @@ class _Results(SentinelBackend):
         pool.connection_class = _TLSConnection if _tls else _Connection
         return pool
 
+    def store_result(self, *args, **options):
+        try:
+            return super().store_result(*args, **options)
+        except redis.OutOfMemoryError:
+            _ask_for_room(self.client, self.get_key_for_task("room"))
+            return super().store_result(*args, **options)
+
     class ResultConsumer(SentinelBackend.ResultConsumer):
         checked, moved = 0, False
 

@@ -188,13 +188,14 @@ def test_celery_runs_every_confirmed_job(tmp_path, celery_version, fault):
 
 
 @pytest.mark.long
-def test_celery_records_jobs_and_results_on_a_full_disk(tmp_path):
+@pytest.mark.parametrize("when", ["before", "during"], ids="fills {} a job".format)
+def test_celery_records_jobs_and_results_on_a_full_disk(tmp_path, when):
     with (
         small_disks.mounted(tmp_path / "nodes/n1", 24),
         dkv.Cluster(1, directory=tmp_path / "nodes", limits={"segment": 4 << 20}) as cluster,
     ):
         (tmp_path / "celeryconfig.py").write_text(files(cluster, "celery").stdout)
-        with running([sys.executable, "celery_full_disk.py"], tmp_path) as process:
+        with running([sys.executable, "celery_full_disk.py", when], tmp_path) as process:
             assert process.wait(2 * PATIENCE_S) == 0, (tmp_path / "log").read_text()
 
 
