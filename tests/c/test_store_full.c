@@ -99,7 +99,7 @@ static void deletions_free_a_full_disk(void) {
 }
 
 /* A read sends a record again to await its sync. That adds nothing to the log. */
-static void the_same_record_needs_no_room(void) {
+static void only_new_records_need_room(void) {
     world *w = new_world(check_seed);
     dkv_sim_disk_tell_space(w->disk, true);
     dkv_sim_disk_limit(w->disk, 1u << 30);
@@ -111,6 +111,7 @@ static void the_same_record_needs_no_room(void) {
     CHECK(err == DKV_ERR_BUSY && churn(w, 1, hlc) == DKV_OK);
     dkv_space_use(&w->store->space, 1u << 30);
     CHECK(churn(w, 1, hlc + 1) == DKV_ERR_NO_SPACE && churn(w, 1, hlc) == DKV_OK);
+    CHECK(churn(w, 1, hlc - 1) == DKV_OK); /* a write has overtaken the read */
     settle_counting_reads(w);
     CHECK(w->n_refused == 0 && w->store->append.waiters_len == 0);
 }
@@ -704,7 +705,7 @@ static const check_test tests[] = {
     CHECK_TEST(segment_is_not_read_while_it_is_removed),
     CHECK_TEST(copies_of_a_segment_that_stays_need_space),
     CHECK_TEST(deletions_free_a_full_disk),
-    CHECK_TEST(the_same_record_needs_no_room),
+    CHECK_TEST(only_new_records_need_room),
     CHECK_SLOW_TEST(deletions_free_a_full_disk_despite_crashes),
     CHECK_TEST(deletions_free_a_small_disk),
     CHECK_SLOW_TEST(deletions_free_a_log_with_too_many_segments),

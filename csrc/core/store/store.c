@@ -147,8 +147,8 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
     dkv_index_entry old = {0};
     bool known = dkv_index_get(&store->index, hash, &old);
     int order = known ? dkv_version_cmp(record->version, old.version) : 1;
-    /* A read sends a record again only to await its sync. If the log is stuck, none will come. */
-    bool needs_room = order != 0 || store->append.full;
+    /* A record that is not new only awaits the next sync, which cannot come if the log is stuck. */
+    bool needs_room = order > 0 || store->append.full;
     err = needs_room ? dkv_store_check_started(store, record->kind, len)
                      : dkv_store_admits_use(store, DKV_USE_READ, 0);
     if (!err) err = dkv_append_reserve_waiter(&store->append);
