@@ -66,6 +66,10 @@ for i = 3, #KEYS do
         return {ARGV[i], job}
     end
 end"""
+_PUSH_ANYWAY = """
+redis.call('LREM', KEYS[1], 0, '') -- a full store accepts a script that begins with a removal
+redis.call('LPUSH', KEYS[1], 'x')
+redis.call('EXPIRE', KEYS[1], 60)"""
 _RESTORE = """
 for i, job in ipairs(cjson.decode(ARGV[1])) do
     if job.lists and redis.call('HDEL', KEYS[1], job.tag) == 1 then
@@ -79,9 +83,8 @@ _finished = set()  # those whose acknowledgement has failed
 
 
 def _ask_for_room(client, key):
-    # A full store accepts a worker's small writes for ten seconds after a plain pop. It also
-    # accepts a script that begins with a removal, which can push something to pop.
-    client.eval("redis.call('LREM', KEYS[1], 0, '') redis.call('LPUSH', KEYS[1], 'x')", 1, key)
+    # A full store accepts a worker's small writes for ten seconds after a plain pop.
+    client.eval(_PUSH_ANYWAY, 1, key)
     client.rpop(key)
 
 

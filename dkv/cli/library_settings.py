@@ -194,12 +194,18 @@ class _Results(SentinelBackend):
         pool.connection_class = _TLSConnection if _tls else _Connection
         return pool
 
-    def store_result(self, *args, **options):
+    def _with_room(self, write, args, options):
         try:
-            return super().store_result(*args, **options)
+            return write(*args, **options)
         except redis.OutOfMemoryError:
-            _ask_for_room(self.client, self.get_key_for_task("room"))
-            return super().store_result(*args, **options)
+            self.ensure(_ask_for_room, (self.client, self.get_key_for_group("all", ".room")))
+            return write(*args, **options)
+
+    def store_result(self, *args, **options):
+        return self._with_room(super().store_result, args, options)
+
+    def on_chord_part_return(self, *args, **options):
+        return self._with_room(super().on_chord_part_return, args, options)
 
     class ResultConsumer(SentinelBackend.ResultConsumer):
         checked, moved = 0, False
