@@ -172,8 +172,8 @@ class _Paced:
         """
         now, pause_s = time.monotonic(), pace.pause_after(refusals)
         # After a timeout, the other keys of the call must be making progress: lately, or in the
-        # case of a read, at any time since its previous timeout. Late reads are sent again
-        # together, so the last of them may have had no others beside it.
+        # case of a read, at any time since its previous timeout or the start of the call. Late
+        # reads are sent again together, so the last of them may have had no others beside it.
         patience_s = self.seconds / (1 if isinstance(error, errors.BusyError) else 2)
         has_time = now + pause_s < max(began, self.bulk.completed) + patience_s
         if isinstance(error, errors.TimeoutError) and not self.request.has_outcome:

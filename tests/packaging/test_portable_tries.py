@@ -167,7 +167,7 @@ def time_out(client, flight):
 
 
 @pytest.mark.parametrize("others_complete", [False, True])
-def test_a_late_read_is_sent_again_only_if_others_have_overtaken_it(client, others_complete):
+def test_a_late_read_is_sent_again_only_if_others_have_completed(client, others_complete):
     flight = bulk_get(client, bulk := pacing.Bulk())
     next(flight)
     if others_complete:
