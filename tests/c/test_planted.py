@@ -371,6 +371,7 @@ pytestmark = pytest.mark.release
         ("TAKE_WITHOUT_BASE", "test_pages", "an_offer_needs_exactly_the_base"),
         ("NEVER_PLEDGE", "test_pledges", "requests_need_no_tree_at_the_new_replicas"),
         ("FORGET_PLEDGE", "test_pledges", "comparisons_before_a_pledge_do_not_count"),
+        ("AWAIT_FORMER_BASE", "test_pledges", "requests_outlast_the_former_replicas"),
         ("SEND_TO_FEW", "test_pages", "a_round_waits_until_a_majority_has_its_base"),
         ("TAKE_ROOT_ALONE", "test_pages", "a_replica_that_was_away_fetches_only_what_it_lacks"),
         ("READ_IN_WALK", "test_pages", "a_replica_that_walks_is_behind"),

@@ -1,4 +1,5 @@
-/* A busy large hash moves from n1, n2 and n3 to n4, n5 and n6 (csrc/core/heal/pledge.h). */
+/* A busy large hash moves from n1, n2 and n3 to n4, n5 and n6 (csrc/core/heal/pledge.h, and rule 7
+ * of csrc/core/coordinator/round/bases.h). */
 #include <stdlib.h>
 
 #include "base/plant.h"
@@ -6,17 +7,17 @@
 
 #define FIELDS 1000u
 #define MACHINES 6u
-#define KEY "users"
 
+static char key[16] = "users";
 static dkv_version confirmed;
 static bool has_pledged; /* n4 has */
 
 static uint64_t token(void) {
-    return dkv_hash_key(0, dkv_slice_of(KEY)).token;
+    return dkv_hash_key(0, dkv_slice_of(key)).token;
 }
 
-/* Runs HSET or HGET for `n` fields from `first` on, which must succeed. */
-static void run(uint16_t via, dkv_request request, unsigned first, unsigned n) {
+/* Sends HSET or HGET for `n` fields from `first` on. */
+static uint64_t send_fields(uint16_t via, dkv_request request, unsigned first, unsigned n) {
     bool writes = request.op == DKV_OP_COMMAND;
     char field[16], value[1000];
     dkv_buf list = {0};
@@ -24,17 +25,23 @@ static void run(uint16_t via, dkv_request request, unsigned first, unsigned n) {
     for (unsigned i = first; i < first + n; i++) {
         snprintf(field, sizeof field, "%04u", i % FIELDS);
         dkv_slice words[] = {dkv_slice_of(writes ? "HSET" : "HGET"),
-                             dkv_slice_of(KEY),
+                             dkv_slice_of(key),
                              dkv_slice_of(field),
                              {(uint8_t *)value, sizeof value}};
         CHECK(dkv_commands_add(&list, (dkv_args){words, writes ? 4 : 3}) == DKV_OK);
     }
-    request.key = dkv_slice_of(KEY);
+    request.key = dkv_slice_of(key);
     request.commands = dkv_buf_slice(&list);
     uint64_t op = submit(via, request);
-    CHECK(await(op) == DKV_OK);
-    if (writes) confirmed = dkv_world_op(world, op)->result.version;
     dkv_buf_free(&list);
+    return op;
+}
+
+/* The same, and it must succeed. */
+static void run(uint16_t via, dkv_request request, unsigned first, unsigned n) {
+    uint64_t op = send_fields(via, request, first, n);
+    CHECK(await(op) == DKV_OK);
+    if (request.op == DKV_OP_COMMAND) confirmed = dkv_world_op(world, op)->result.version;
 }
 
 static void set(unsigned first, unsigned n) {
@@ -47,7 +54,7 @@ static void pass(int64_t ms) {
 
 static dkv_version version_at(uint16_t node) {
     dkv_store_entry entry = {0};
-    dkv_store_peek(dkv_node_store(dkv_world_node(world, node)), dkv_hash_key(0, dkv_slice_of(KEY)),
+    dkv_store_peek(dkv_node_store(dkv_world_node(world, node)), dkv_hash_key(0, dkv_slice_of(key)),
                    &entry);
     return entry.version;
 }
@@ -135,9 +142,63 @@ static void comparisons_before_a_pledge_do_not_count(void) {
     dkv_world_del(world);
 }
 
+/* Adds n4, n5 and n6, which get the hash. Nobody leaves, so the change has no step ENDS. */
+static void begin_growth(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    repair_bytes_per_s = 0;
+    setup(MACHINES, 3, 3);
+    dkv_cluster_map *map = copy_map();
+    for (uint16_t m = 3; m < MACHINES; m++) add(map, m);
+    dkv_ring *ring;
+    CHECK(dkv_ring_new(map, &ring) == DKV_OK);
+    for (int i = 0, staying = 1; staying; i++) {
+        CHECK(i < 1000);
+        snprintf(key, sizeof key, "users%d", i);
+        const uint16_t *list = dkv_ring_replicas(ring, token());
+        staying = (list[0] < 3) + (list[1] < 3) + (list[2] < 3);
+    }
+    dkv_ring_del(ring);
+    for (unsigned first = 0; first < 200; first += 100) set(first, 100);
+    change(0, map);
+    dkv_cluster_map_del(map);
+    for (uint16_t m = 3; m < MACHINES; m++) CHECK(dkv_world_start(world, m) == DKV_OK);
+    while (dkv_world_map(world)->move != DKV_MOVE_LEAVES) pass(1);
+}
+
+static void slow_all_paths(uint32_t latency_us) {
+    for (uint16_t a = 0; a < MACHINES; a++) {
+        for (uint16_t b = 0; b < MACHINES; b++) {
+            if (a != b)
+                dkv_world_slow_path(world, a, b, &(dkv_path){.latency = {100, latency_us, false}});
+        }
+    }
+}
+
+/* A request of the step LEAVES asks the former replicas when they have just forgotten the hash.
+ * Later writes no longer reach them, so they would never have its newest root again. */
+static void requests_outlast_the_former_replicas(void) {
+    enum { REQUESTS = 300 };
+    for (uint16_t trial = 0; trial < check_runs / 12; trial++) {
+        uint64_t ops[REQUESTS];
+        begin_growth();
+        slow_all_paths(3000u + 100u * trial);
+        for (unsigned i = 0; i < REQUESTS; i++) {
+            dkv_request request = {.op = i % 2 ? DKV_OP_QUERY : DKV_OP_COMMAND,
+                                   .level = trial % 2 ? DKV_LEVEL_ALL : DKV_LEVEL_QUORUM,
+                                   .timeout_ms = 400};
+            ops[i] = send_fields((uint16_t)dkv_rand_below(&dice, MACHINES), request, i % 200, 1);
+            pass(2);
+        }
+        CHECK(dkv_world_map(world)->move == DKV_MOVE_NONE);
+        for (unsigned i = 0; i < REQUESTS; i++) CHECK(await(ops[i]) == DKV_OK);
+        dkv_world_del(world);
+    }
+}
+
 static const check_test tests[] = {
     CHECK_TEST(requests_need_no_tree_at_the_new_replicas),
     CHECK_TEST(comparisons_before_a_pledge_do_not_count),
+    CHECK_SLOW_TEST(requests_outlast_the_former_replicas),
 };
 
 CHECK_MAIN(tests)

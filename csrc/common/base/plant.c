@@ -622,6 +622,7 @@
     X(VOTE_AT_ARRIVAL)      /* a promise during a walk does not void the vote for its root */      \
     X(READ_IN_WALK)         /* a replica that fetches the pages of a newer root answers alone */   \
     X(SEND_TO_FEW)          /* a round changes a tree although only a minority has its base */     \
+    X(AWAIT_FORMER_BASE)    /* a round waits for replicas that have just forgotten its base */     \
     X(NEVER_PLEDGE)         /* writes wait until new replicas have fetched a whole tree */         \
     X(FORGET_PLEDGE)        /* a new replica gets in sync without a root that it pledged */        \
     X(COPY_AS_PLEDGE)       /* a reply omits a new replica that has stored the write */            \

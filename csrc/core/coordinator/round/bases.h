@@ -15,7 +15,10 @@
  *    forgotten the key, and would never take that base. If `expired` may have to be announced,
  *    the round writes dkv_record_remains instead, and a lock keeps that too.
  * 6. A full index takes pages for further items only from pops and notes (model/use.h). Other
- *    changes use its reserve. */
+ *    changes use its reserve.
+ * 7. When a move has ended, the former replicas forget the key, and later rounds pass them by. So
+ *    they may never have the base of a round that began during the move. Instead of waiting for
+ *    them, its updates begin a new round under the new map. */
 #ifndef DKV_COORDINATOR_BASES_H
 #define DKV_COORDINATOR_BASES_H
 
@@ -29,6 +32,9 @@ bool dkv_base_is_needed(const struct dkv_round *round, const dkv_edit *edit);
 /* Whether the own store has the flat form of the base, as after an import. It would never take the
  * root, which has the same version. So the round must build on the own record instead. */
 bool dkv_base_is_flat_here(const dkv_replica *replica, const struct dkv_round *round);
+
+/* Whether rule 7 applies to a round that has to wait for its base. */
+bool dkv_base_has_moved(const dkv_replica *replica, const struct dkv_round *round);
 
 /* Sends the base to the replicas that have answered without it, unless that was just done. */
 void dkv_base_send(dkv_replica *replica, const dkv_moment *at, struct dkv_round *round);

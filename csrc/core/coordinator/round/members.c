@@ -45,3 +45,11 @@ void dkv_round_leave_to_later(dkv_round *round, write_request *w) {
     *(round->latest ? &round->latest->update->next : &round->later) = w;
     round->latest = w;
 }
+
+void dkv_round_leave_all_to_later(dkv_round *round) {
+    while (round->first) {
+        write_request *w = round->first;
+        dkv_round_take_out(w);
+        dkv_round_leave_to_later(round, w);
+    }
+}

@@ -79,6 +79,9 @@ void dkv_round_take_out(write_request *w);
 /* The update, which is in no list, waits for the end of this round. */
 void dkv_round_leave_to_later(dkv_round *round, write_request *w);
 
+/* The same for all that take part. Their record must not have been sent. */
+void dkv_round_leave_all_to_later(dkv_round *round);
+
 /* ---- hurry.c ---- */
 
 /* Whether one of its updates has level ALL. */

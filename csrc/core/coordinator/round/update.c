@@ -55,6 +55,7 @@
  *                     may be in flight or a holder lags (rule e), or the record has just expired
  *   PAUSES -> ASKS    round_due; it also asks again if replicas do not answer, see keeps_ballot
  *   ASKS -> end       end_unchanged: nothing changes
+ *                     await_base: the key has moved, so the updates begin a new round
  *   ASKS -> WRITES    run: the record was sent
  *   WRITES -> ASKS    withdraw: both replicas have declined the offer
  *   WRITES -> end     settle: all replicas have answered or failed, or round_due has given
@@ -542,13 +543,19 @@ static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *r
     return true;
 }
 
-/* Rule 3 of bases.h. Returns false if the round need not wait. */
+/* Rules 3 and 7 of bases.h. Returns false if the round can write. Otherwise it may have ended. */
 static bool await_base(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
                        const dkv_edit *now) {
     if (!dkv_base_is_needed(round, now)) return false;
     bool is_here = dkv_store_has_base(replica->options.store, round->r.hash, now->before.version);
     if (is_here && (dkv_round_is_held_by_majority(round, 0) || DKV_PLANTED(SEND_TO_FEW)))
         return false;
+    if (dkv_base_has_moved(replica, round)) {
+        dkv_round_leave_all_to_later(round);
+        begin_next(replica, at, round);
+        round_free(replica, round);
+        return true;
+    }
     if (dkv_base_is_flat_here(replica, round)) round->fetches_all = false;
     bool may_come = is_here && dkv_round_is_held_by_majority(round, PENDING);
     if (!may_come || is_impatient(round)) dkv_base_send(replica, at, round);
