@@ -20,6 +20,7 @@ static uint64_t repair_bytes_per_s;
 static uint32_t forget_ms;           /* 0: the default */
 static uint32_t world_segment_bytes; /* likewise */
 static uint64_t unsynced_max_bytes;  /* likewise */
+static uint16_t n_tokens = 8;        /* of each first member, at most 64 */
 static bool relays, scatters_updates;
 static bool lists_spares; /* the stores begin empty, and the spares have a list of all machines */
 static uint32_t earlier_release; /* a bit for each machine that runs it */
@@ -29,11 +30,12 @@ static const char *registry;     /* decides on the maps; NULL: the members vote 
 static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication) {
     dkv_cluster_map *map;
     CHECK(dkv_cluster_map_new("test", replication, &map) == DKV_OK);
+    uint32_t indices[64];
+    for (uint32_t i = 0; i < n_tokens; i++) indices[i] = i;
     for (unsigned i = 0; i < machines; i++) {
-        uint32_t indices[] = {0, 1, 2, 3, 4, 5, 6, 7};
         char id[16];
         snprintf(id, sizeof id, "n%u", i + 1);
-        dkv_member member = {.id = id, .token_indices = indices, .n_token_indices = 8};
+        dkv_member member = {.id = id, .token_indices = indices, .n_token_indices = n_tokens};
         CHECK(dkv_cluster_map_add(map, &member) == DKV_OK);
     }
     CHECK(dkv_cluster_map_set_registry(map, registry) == DKV_OK);

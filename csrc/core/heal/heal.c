@@ -8,6 +8,8 @@
 #include "heal/internal.h"
 #include "store/pages.h"
 
+#define FEW_COREPLICAS 20u
+
 /* ---- lost records ---- */
 
 static void share_lost(dkv_heal *heal, uint32_t share) {
@@ -42,6 +44,11 @@ static void count_shared(dkv_heal *heal) {
             heal->peers[member].n_shared += dkv_heal_is_other(heal, member);
         }
     }
+    DKV_EACH_MEMBER(m, heal->map) heal->n_coreplicas += heal->peers[m].n_shared > 0;
+}
+
+bool dkv_heal_has_many_coreplicas(const dkv_heal *heal) {
+    return heal->n_coreplicas > FEW_COREPLICAS;
 }
 
 /* A node that starts again compares everything, because it has lost its hints and dirty shares. A

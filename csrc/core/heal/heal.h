@@ -156,6 +156,10 @@ bool dkv_heal_may_lack_writes(const dkv_heal *heal, const dkv_moment *at);
 /* Whether a majority of the replicas of some share is DOWN, and may be writing without it. */
 bool dkv_heal_is_outvoted(const dkv_heal *heal);
 
+/* Whether this node shares keys with many others, as in a large cluster without teams. If a hundred
+ * such nodes run on one machine, they have no CPU time for links to all of them. */
+bool dkv_heal_has_many_coreplicas(const dkv_heal *heal);
+
 /* This node serves a get at level ONE or a listing, so it must notice if it is outvoted there. */
 void dkv_heal_note_get(dkv_heal *heal, const dkv_moment *at, uint64_t token);
 

@@ -62,6 +62,7 @@ typedef struct heal_peer {
     bool has_untold;       /* one of them may be IS_UNTOLD */
     int64_t tell_ns;       /* these shares are named then at the earliest ... */
     int64_t retell_ns;     /* ... and all others then; 0: the peer was not DOWN */
+    bool is_observed;      /* see rules 8 and 9 of catch_up.c */
 } heal_peer;
 
 /* Whether this node may have missed writes of a share, see catch_up.c. */
@@ -93,6 +94,8 @@ struct dkv_heal {
     int64_t full_until_ns;     /* rule 5 of catch_up.c */
     int64_t outrun_until_ns;   /* its rule 6 */
     int64_t sample_ns;         /* the next get from then on is a sample for its rule 8 */
+    int64_t adds_ns;           /* until then its rule 9 applies */
+    uint32_t n_coreplicas;     /* peers with which this node shares keys */
     uint32_t n_down;           /* DOWN peers at the last sample; spares most gets rule 7 */
     int64_t repaired_until_ns; /* repairs count as bringing records until then */
     uint32_t hints_max;

@@ -348,6 +348,19 @@ static bool awaits_newer(const dkv_moment *at, const read_request *q) {
     return q->may_be_old && (at->now_ns < q->asks_until_ns || at->now_ns < halfway_ns);
 }
 
+/* Whether the read waits longer for the own store before it opens a link to replica `i`. That store
+ * may be late only because many nodes share the machine, and then new links delay them all. */
+static bool spares_link(const dkv_replica *replica, const dkv_moment *at, const read_request *q,
+                        int i) {
+    const request *r = &q->r;
+    int64_t waited_ns = at->now_ns - q->begun_ns;
+    bool is_early = waited_ns < dkv_ns_of_ms(replica->options.timing.connect_ms) &&
+                    waited_ns < r->deadline_ns - at->now_ns && !DKV_PLANTED(LINK_FOR_LATE_DISK);
+    return is_early && dkv_heal_has_many_coreplicas(replica->heal) && r->own_place >= 0 &&
+           r->progress[r->own_place] == ASKED &&
+           dkv_peers_reach(replica->options.peers, r->list[i]) == DKV_REACH_UNKNOWN;
+}
+
 static void read_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     read_request *q = (read_request *)t;
     dkv_replica_set_timer(replica, &q->r, q->r.deadline_ns);
@@ -389,7 +402,7 @@ static void read_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     }
     int i = next_to_ask(q);
     if (i >= 0) {
-        ask(replica, at, q, (unsigned)i);
+        if (!spares_link(replica, at, q, i)) ask(replica, at, q, (unsigned)i);
         proceed(replica, at, q);
     } else if (awaits_newer(at, q)) {
         proceed(replica, at, q);
