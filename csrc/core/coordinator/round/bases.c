@@ -22,9 +22,9 @@ bool dkv_base_is_flat_here(const dkv_replica *replica, const dkv_round *round) {
            !dkv_version_cmp(own.version, round->proposer.accepted);
 }
 
-bool dkv_base_has_moved(const dkv_replica *replica, const dkv_round *round) {
-    return round->r.placement->former && !replica->options.placement->former &&
-           !DKV_PLANTED(AWAIT_FORMER_BASE);
+bool dkv_base_move_has_ended(const dkv_replica *replica, const dkv_round *round) {
+    return round->r.placement->map->move == DKV_MOVE_LEAVES &&
+           round->r.placement != replica->options.placement && !DKV_PLANTED(AWAIT_FORMER_BASE);
 }
 
 bool dkv_base_fits_offer(const dkv_replica *replica, dkv_key_hash hash, const dkv_message *offer) {

@@ -34,7 +34,7 @@ bool dkv_base_is_needed(const struct dkv_round *round, const dkv_edit *edit);
 bool dkv_base_is_flat_here(const dkv_replica *replica, const struct dkv_round *round);
 
 /* Whether rule 7 applies to a round that has to wait for its base. */
-bool dkv_base_has_moved(const dkv_replica *replica, const struct dkv_round *round);
+bool dkv_base_move_has_ended(const dkv_replica *replica, const struct dkv_round *round);
 
 /* Sends the base to the replicas that have answered without it, unless that was just done. */
 void dkv_base_send(dkv_replica *replica, const dkv_moment *at, struct dkv_round *round);

@@ -55,7 +55,7 @@
  *                     may be in flight or a holder lags (rule e), or the record has just expired
  *   PAUSES -> ASKS    round_due; it also asks again if replicas do not answer, see keeps_ballot
  *   ASKS -> end       end_unchanged: nothing changes
- *                     await_base: the key has moved, so the updates begin a new round
+ *                     await_base: a move has ended, so the updates begin a new round
  *   ASKS -> WRITES    run: the record was sent
  *   WRITES -> ASKS    withdraw: both replicas have declined the offer
  *   WRITES -> end     settle: all replicas have answered or failed, or round_due has given
@@ -550,7 +550,7 @@ static bool await_base(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
     bool is_here = dkv_store_has_base(replica->options.store, round->r.hash, now->before.version);
     if (is_here && (dkv_round_is_held_by_majority(round, 0) || DKV_PLANTED(SEND_TO_FEW)))
         return false;
-    if (dkv_base_has_moved(replica, round)) {
+    if (dkv_base_move_has_ended(replica, round)) {
         dkv_round_leave_all_to_later(round);
         begin_next(replica, at, round);
         round_free(replica, round);
