@@ -75,8 +75,8 @@ static uint64_t get_while_busy(const char *key) {
 }
 
 static void get_all_while_busy(void) {
-    for (unsigned i = 0; i < 200; i++) get_while_busy(keys[0]);
-    for (unsigned i = 0; i < OWNED; i++) get_while_busy(keys[i]);
+    for (unsigned i = 0; i < 100; i++) get_while_busy(keys[0]);
+    for (unsigned i = 0; i < OWNED / 2; i++) get_while_busy(keys[i]);
 }
 
 static void a_busy_node_observes_few_coreplicas(void) {
@@ -88,7 +88,9 @@ static void a_busy_node_observes_few_coreplicas(void) {
     dkv_world_del(world);
 }
 
-static void a_busy_node_still_notices_that_it_is_cut_off(void) {
+/* A key whose other replicas the busy owner does not observe. It has served that key for a while.
+ */
+static const char *unobserved_key(void) {
     begin();
     get_all_while_busy();
     const char *key = NULL;
@@ -97,18 +99,42 @@ static void a_busy_node_still_notices_that_it_is_cut_off(void) {
         if (!(linked >> list[1] & 1) && !(linked >> list[2] & 1)) key = keys[i];
     }
     CHECK(key);
-    for (uint16_t m = 0; m < MACHINES; m++) {
-        if (m == OWNER) continue;
-        dkv_world_cut(world, OWNER, m);
-        dkv_world_cut(world, m, OWNER);
-    }
+    for (unsigned i = 0; i < 80; i++) get_while_busy(key);
+    CHECK(!(linked >> replicas_of(key)[1] & 1));
+    return key;
+}
+
+static void cut_from(uint16_t peer) {
+    dkv_world_cut(world, OWNER, peer);
+    dkv_world_cut(world, peer, OWNER);
+}
+
+/* The other replicas change the key, and gets must see that within this time. */
+static void change_past_owner(const char *key, int64_t within_ms) {
+    int64_t until_ns = dkv_world_now(world) + within_ms * MS;
     put(replicas_of(key)[1], key, "new", DKV_LEVEL_QUORUM);
-    for (int64_t until_ns = dkv_world_now(world) + 8000 * MS;;) {
+    while (true) {
         uint64_t op = get_while_busy(key);
-        if (dkv_slice_eq(dkv_world_op(world, op)->result.value, dkv_slice_of("new"))) break;
         CHECK(dkv_world_now(world) < until_ns);
+        if (dkv_slice_eq(dkv_world_op(world, op)->result.value, dkv_slice_of("new"))) break;
     }
+    printf("took %ld\n", (long)((dkv_world_now(world) - until_ns) / MS + within_ms)); // DBG
     dkv_world_del(world);
+}
+
+static void a_busy_node_notices_that_it_is_cut_off(void) {
+    const char *key = unobserved_key();
+    for (uint16_t m = 0; m < MACHINES; m++) {
+        if (m != OWNER) cut_from(m);
+    }
+    change_past_owner(key, 5000);
+}
+
+static void and_after_its_pause_that_two_replicas_are(void) {
+    const char *key = unobserved_key();
+    cut_from(replicas_of(key)[1]);
+    cut_from(replicas_of(key)[2]);
+    change_past_owner(key, 13000);
 }
 
 static void only_a_hung_disk_opens_links(void) {
@@ -124,7 +150,8 @@ static void only_a_hung_disk_opens_links(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(a_busy_node_observes_few_coreplicas),
-    CHECK_TEST(a_busy_node_still_notices_that_it_is_cut_off),
+    CHECK_TEST(a_busy_node_notices_that_it_is_cut_off),
+    CHECK_TEST(and_after_its_pause_that_two_replicas_are),
     CHECK_TEST(only_a_hung_disk_opens_links),
 };
 

@@ -666,6 +666,7 @@ pytestmark = pytest.mark.release
         ("RUN_TOO_LATE", "test_queue_growth", "an_overload_aborts_no_attempts"),
         ("QUEUE_TOO_LONG", "test_busy", "an_overloaded_gate_answers_in_time"),
         ("OBSERVE_WHILE_BUSY", "test_many_coreplicas", "a_busy_node_observes_few_coreplicas"),
+        ("IDLE_WITNESSES", "test_many_coreplicas", "a_busy_node_notices_that_it_is_cut_off"),
         ("LINK_FOR_LATE_DISK", "test_many_coreplicas", "only_a_hung_disk_opens_links"),
         ("BUSY_IS_SLOW", "test_busy", "the_only_busy_node_is_not_slow"),
         ("ONE_JOB_PER_RUN", "test_queue_growth", "a_burst_that_is_retried_needs_few_runs"),

@@ -214,6 +214,7 @@
     X(FRESH_AT_ANY_LEVEL)   /* leases cover hits below feature level 5 */                          \
     X(READ_OUTVOTED)        /* a replica answers alone while a majority of replicas is DOWN */     \
     X(OBSERVE_WHILE_BUSY)   /* a busy node opens links to all co-replicas for its gets */          \
+    X(IDLE_WITNESSES)       /* a busy node trusts links that it does not ping */                   \
     X(LINK_FOR_LATE_DISK)   /* a node with many co-replicas opens links for late reads */          \
     X(READ_UNOBSERVED)      /* a node that serves only gets never finds out that it is cut off */  \
     X(HIDE_DOUBT)           /* a node does not tell its client that a value may be old */          \

@@ -23,8 +23,9 @@
  *    confirm writes without this node. That counts like rule 6, but the node stays ready.
  * 8. Gets that a node answers alone need no links, so it would never find that out. It therefore
  *    observes the other replicas of a sample of these keys (dkv_peers_observe).
- * 9. If it has many co-replicas and was lately busy (member/busy.h), it observes no further ones
- * while a few of them answer. */
+ * 9. If it has many co-replicas and is busy (member/busy.h), it then observes no further ones for a
+ *    while. This *pause* needs a few *witnesses*: observed peers, which it keeps pinging. It does
+ *    not apply while any observed peer is silent, because that may be a partition. */
 #include "base/err.h"
 #include "base/plant.h"
 #include "heal/internal.h"
@@ -32,9 +33,9 @@
 #include "member/stalls.h"
 #include "store/pages.h"
 
-#define SAMPLE_MS 10u    /* rule 8 */
-#define FEW_OBSERVED 4u  /* rule 9 */
-#define LATELY_MS 10000u /* rule 9 */
+#define SAMPLE_MS 10u   /* rule 8 */
+#define WITNESSES 4u    /* rule 9 */
+#define PAUSE_MS 10000u /* rule 9 */
 
 static bool counts(const dkv_heal *heal, const dkv_share *share, unsigned place) {
     uint16_t member = share->list[place];
@@ -150,36 +151,43 @@ bool dkv_heal_is_outvoted(const dkv_heal *heal) {
     return false;
 }
 
-/* Updates `n_down`. Returns how many observed peers have a link, or are getting one. */
-static unsigned count_peers(dkv_heal *heal) {
-    unsigned n_observed = 0;
-    heal->n_down = 0;
-    DKV_EACH_MEMBER(m, heal->map) {
-        if (!dkv_heal_is_other(heal, m)) continue;
-        dkv_reach reach = dkv_peers_reach(heal->replica->options.peers, m);
-        heal->peers[m].is_observed &= reach != DKV_REACH_UNKNOWN;
-        heal->n_down += reach == DKV_REACH_DOWN;
-        n_observed += heal->peers[m].is_observed && reach != DKV_REACH_DOWN;
+/* Whether rule 9 applies to this sample. If so, observes the witnesses. */
+static bool pauses(dkv_heal *heal, const dkv_moment *at) {
+    dkv_peers *peers = heal->replica->options.peers;
+    if (!dkv_heal_has_many_coreplicas(heal) || DKV_PLANTED(OBSERVE_WHILE_BUSY)) return false;
+    if (at->now_ns >= heal->pause_ends_ns) {
+        if (dkv_peers_busy_ns(peers, heal->replica->options.placement->self) > 0)
+            heal->pause_ends_ns = at->now_ns + dkv_ns_of_ms(PAUSE_MS);
+        return false;
     }
-    return n_observed;
+    unsigned witnesses = 0;
+    bool has_silent = false;
+    DKV_EACH_MEMBER(m, heal->map) {
+        heal->peers[m].is_observed &= dkv_peers_reach(peers, m) != DKV_REACH_UNKNOWN;
+        if (!heal->peers[m].is_observed) continue;
+        if (is_down(heal, m)) {
+            has_silent |= !dkv_peers_is_dead(peers, m);
+        } else if (witnesses++ < WITNESSES && !DKV_PLANTED(IDLE_WITNESSES)) {
+            dkv_peers_observe(peers, at, m);
+        }
+    }
+    return witnesses >= WITNESSES && !has_silent;
 }
 
 void dkv_heal_note_get(dkv_heal *heal, const dkv_moment *at, uint64_t token) {
     if (at->now_ns < heal->sample_ns || DKV_PLANTED(READ_UNOBSERVED)) return;
     heal->sample_ns = at->now_ns + dkv_ns_of_ms(SAMPLE_MS);
-    const dkv_replica_options *options = &heal->replica->options;
-    if (dkv_heal_has_many_coreplicas(heal) && !DKV_PLANTED(OBSERVE_WHILE_BUSY) &&
-        dkv_peers_busy_ns(options->peers, options->placement->self) > 0)
-        heal->adds_ns = at->now_ns + dkv_ns_of_ms(LATELY_MS);
-    bool adds_none = count_peers(heal) >= FEW_OBSERVED && at->now_ns < heal->adds_ns;
+    heal->n_down = 0;
+    DKV_EACH_MEMBER(m, heal->map) heal->n_down += dkv_heal_is_other(heal, m) && is_down(heal, m);
     int64_t i = dkv_shares_find(heal->shares, token);
     if (i < 0 || heal->shares->all[i].n_former < 3) return;
     const dkv_share *share = &heal->shares->all[i];
+    bool is_paused = pauses(heal, at);
     for (unsigned k = 0; k < share->n; k++) {
         heal_peer *peer = &heal->peers[share->list[k]];
-        if (!counts(heal, share, k) || (adds_none && !peer->is_observed)) continue;
+        if (!counts(heal, share, k) || (is_paused && !peer->is_observed)) continue;
         peer->is_observed = true;
-        dkv_peers_observe(options->peers, at, share->list[k]);
+        dkv_peers_observe(heal->replica->options.peers, at, share->list[k]);
     }
 }
 

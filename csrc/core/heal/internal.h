@@ -94,7 +94,7 @@ struct dkv_heal {
     int64_t full_until_ns;     /* rule 5 of catch_up.c */
     int64_t outrun_until_ns;   /* its rule 6 */
     int64_t sample_ns;         /* the next get from then on is a sample for its rule 8 */
-    int64_t adds_ns;           /* until then its rule 9 applies */
+    int64_t pause_ends_ns;     /* its rule 9 */
     uint32_t n_coreplicas;     /* peers with which this node shares keys */
     uint32_t n_down;           /* DOWN peers at the last sample; spares most gets rule 7 */
     int64_t repaired_until_ns; /* repairs count as bringing records until then */
