@@ -223,9 +223,11 @@ $(OUT)/py/_grpc.so: $(call obj,$(PY_GRPC_SRCS)) $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
 	@$(call link,-shared,$(NET_LIBS))
 
-# gold links twice as fast, but warns about the symbols of sanitizers. Most tests do not use gRPC,
-# and start faster without loading it.
-CTEST_LDFLAGS := $(if $(SAN),,$(if $(shell command -v ld.gold),-fuse-ld=gold)) -Wl,--as-needed
+# These linkers are several times as fast; gold warns about the symbols of sanitizers. Most tests do
+# not use gRPC, and start faster without loading it.
+CTEST_LINKER := $(if $(SAN),lld,gold)
+CTEST_LDFLAGS := $(if $(shell command -v ld.$(CTEST_LINKER)),-fuse-ld=$(CTEST_LINKER)) \
+    -Wl,--as-needed
 $(OUT)/ctests/%: $(OUT)/obj/tests/c/%.o $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
 	@$(call link,$(CTEST_LDFLAGS),$(NET_LIBS))
