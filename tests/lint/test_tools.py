@@ -140,9 +140,14 @@ def test_mypy_finds_no_mistakes():
 
 
 @pytest.mark.long
-def test_type_stubs_match_the_c_extensions():
-    """Only the extensions have stubs; the Python modules contain their own annotations."""
-    check(sys.executable, "-m", "mypy.stubtest", "dkv._core", "dkv._net")
+def test_type_stubs_match_the_c_extensions(tmp_path):
+    """Only the extensions have stubs. These name no other package, so mypy need not read any."""
+    config = tmp_path / "mypy.ini"
+    config.write_text(
+        "[mypy]\nno_site_packages = True\nignore_missing_imports = True\nfollow_imports = silent\n"
+    )
+    stubtest = [sys.executable, "-m", "mypy.stubtest", "--mypy-config-file", config]
+    check(*stubtest, "dkv._core", "dkv._net")
 
 
 def test_debian_packages_are_listed_with_a_reason():
