@@ -34,6 +34,9 @@ ENVIRONMENTS = {"native": {"DKV_TEST_NATIVE": "1"}, "io": {"DKV_TEST_IO_THREADS"
 NOT_WITH_ASAN = {"a_child_is_forked_while_threads_work"}
 # tests/sim/test_campaigns.py runs the same seeds with the build of gcc.
 NOT_WITH_GCC = {"campaigns_keep_all_promises"}
+# These are slow even with few repetitions, so only `make test-release` runs them with sanitizers.
+NEVER_SHORT = {"imitated_scripts_give_the_same_trace", "a_film_shows_a_campaign"}
+NEVER_SHORT |= {"looking_changes_nothing", "growing_cluster_stays_balanced"}
 
 
 class CTestError(Exception):
@@ -54,17 +57,19 @@ class CFile(pytest.File):
             for slow, name in tests:
                 if name in {"asan": NOT_WITH_ASAN, "gcc": NOT_WITH_GCC}.get(build, ()):
                     continue
-                for variant, marker in self.variants(build, bool(slow)).items():
+                for variant, marker in self.variants(build, name, bool(slow)).items():
                     item = CItem.from_parent(self, test=name, variant=variant)
                     if marker:
                         item.add_marker(marker)
                     yield item
 
-    def variants(self, build: str, is_slow: bool) -> dict[str, str]:
+    def variants(self, build: str, test: str, is_slow: bool) -> dict[str, str]:
         """The ways in which a test runs in this build, each with the marker of its tier."""
         if is_slow and self.path.stem not in THREADED:
             if build == "gcc":
                 return {build: "slow"}
+            if test in NEVER_SHORT:
+                return {build: "release"}
             return {f"{build}-short": "long", build: "release"}
         marker = "long" if build != "gcc" else "slow" if is_slow else ""
         names = [build, f"{build}-native"] if self.path.stem in TWICE else [build]

@@ -50,15 +50,20 @@ def test_writes_that_share_a_round_keep_their_values():
             assert client.hgetall("profile") == last
 
 
-def trace_hashes():
-    code = "import dkv.sim; print([dkv.sim.campaign(seed).trace_hash for seed in range(1, 21)])"
+def trace_hashes(seeds):
+    code = f"import dkv.sim; print([dkv.sim.campaign(seed).trace_hash for seed in {seeds}])"
     return subprocess.run([sys.executable, "-c", code], check=True, capture_output=True).stdout
 
 
-def test_no_decision_in_a_campaign_depends_on_addresses(request):
-    usual = trace_hashes()
+@pytest.mark.parametrize(
+    "seeds",
+    [range(1, 7), pytest.param(range(7, 21), marks=pytest.mark.release)],
+    ids=["few", "more"],
+)
+def test_no_decision_in_a_campaign_depends_on_addresses(request, seeds):
+    usual = trace_hashes(seeds)
     request.getfixturevalue("jemalloc")
-    assert trace_hashes() == usual
+    assert trace_hashes(seeds) == usual
 
 
 @pytest.mark.release

@@ -14,7 +14,7 @@ from dkv.sim import bench
 from dkv.sim.campaign import LIMITS_HOLD_FROM, Tally, parts_of, run_many, seeds_with
 
 FIRST_SEEDS = 100
-SEEDS_OF_CI = 400
+SEEDS_OF_CI = 200
 SEEDS = 1400
 
 
@@ -60,7 +60,7 @@ def test_many_more_campaigns_pass_with_few_excuses() -> None:
 @pytest.mark.parametrize("fault", sim.FAULTS)
 @pytest.mark.parametrize(
     ("seeds", "disturbed"),
-    [(range(1, 11), 4), pytest.param(range(11, 41), 16, marks=pytest.mark.release)],
+    [(range(1, 6), 2), pytest.param(range(6, 41), 18, marks=pytest.mark.release)],
     ids=["few", "more"],
 )
 def test_each_kind_of_fault_alone(fault: str, seeds: range, disturbed: int) -> None:
@@ -94,8 +94,8 @@ def test_wrong_clocks_with_dead_and_unreachable_nodes() -> None:
     "seeds",
     [
         range(1, 4),
-        pytest.param(range(4, 41), marks=pytest.mark.long),
-        pytest.param(range(41, 101), marks=pytest.mark.release),
+        pytest.param(range(4, 21), marks=pytest.mark.long),
+        pytest.param(range(21, 101), marks=pytest.mark.release),
     ],
     ids=["few", "more", "many"],
 )
