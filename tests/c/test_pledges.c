@@ -178,7 +178,7 @@ static void slow_all_paths(uint32_t latency_us) {
  * Later writes no longer reach them, so they would never have its newest root again. */
 static void requests_outlast_the_former_replicas(void) {
     enum { REQUESTS = 300 };
-    for (uint16_t trial = 0; trial < check_runs / 12; trial++) {
+    for (uint32_t trial = 0; trial < (uint32_t)check_runs / 12; trial++) {
         uint64_t ops[REQUESTS];
         begin_growth();
         slow_all_paths(3000u + 100u * trial);

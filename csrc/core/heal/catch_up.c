@@ -33,9 +33,10 @@
 #include "member/stalls.h"
 #include "store/pages.h"
 
-#define SAMPLE_MS 10u   /* rule 8 */
-#define WITNESSES 4u    /* rule 9 */
-#define PAUSE_MS 10000u /* rule 9 */
+#define SAMPLE_MS 10u      /* rule 8 */
+#define FEW_COREPLICAS 20u /* rule 9 */
+#define WITNESSES 4u       /* rule 9 */
+#define PAUSE_MS 10000u    /* rule 9 */
 
 static bool counts(const dkv_heal *heal, const dkv_share *share, unsigned place) {
     uint16_t member = share->list[place];
@@ -149,6 +150,10 @@ bool dkv_heal_is_outvoted(const dkv_heal *heal) {
         if (is_outvoted(heal, &heal->shares->all[i])) return true;
     }
     return false;
+}
+
+bool dkv_heal_has_many_coreplicas(const dkv_heal *heal) {
+    return heal->n_coreplicas > FEW_COREPLICAS;
 }
 
 /* Whether rule 9 applies to this sample. If so, observes the witnesses. */

@@ -8,8 +8,6 @@
 #include "heal/internal.h"
 #include "store/pages.h"
 
-#define FEW_COREPLICAS 20u
-
 /* ---- lost records ---- */
 
 static void share_lost(dkv_heal *heal, uint32_t share) {
@@ -45,10 +43,6 @@ static void count_shared(dkv_heal *heal) {
         }
     }
     DKV_EACH_MEMBER(m, heal->map) heal->n_coreplicas += heal->peers[m].n_shared > 0;
-}
-
-bool dkv_heal_has_many_coreplicas(const dkv_heal *heal) {
-    return heal->n_coreplicas > FEW_COREPLICAS;
 }
 
 /* A node that starts again compares everything, because it has lost its hints and dirty shares. A
