@@ -34,7 +34,7 @@ static void push(dkv_drill *s, unsigned n_jobs) {
     for (unsigned i = 0; i < n_jobs; i++) words[2 + i] = (dkv_slice){job, sizeof job / n_jobs};
     dkv_drill_client producer = dkv_drill_connect(s, dkv_drill_member(s));
     dkv_answer length = {0};
-    if (!s->is_over) dkv_connection_send(producer.c, (dkv_args){words, 2 + n_jobs});
+    if (!s->is_over) dkv_connection_send_args(producer.c, (dkv_args){words, 2 + n_jobs});
     dkv_drill_is_answered(s, producer, ANSWER_NS, &length);
     dkv_drill_goes_on_if(s, length.kind == DKV_ANSWER_INTEGER);
     dkv_entry_node_del(producer.node);

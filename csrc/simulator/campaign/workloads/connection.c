@@ -312,7 +312,7 @@ void dkv_connection_close(dkv_connection *c) {
     c->is_closed = c->must_run = true;
 }
 
-void dkv_connection_send(dkv_connection *c, dkv_args args) {
+void dkv_connection_send_args(dkv_connection *c, dkv_args args) {
     if (!c->n_due++) {
         c->in.len = c->received = c->used = c->s.out.len = c->taken = 0;
         c->has_failed = false;
@@ -329,12 +329,12 @@ void dkv_connection_send_words(dkv_connection *c, const char *const *words) {
         assert(n < WORDS_MAX);
         at[n] = dkv_slice_of(words[n]);
     }
-    dkv_connection_send(c, (dkv_args){at, n});
+    dkv_connection_send_args(c, (dkv_args){at, n});
 }
 
 void dkv_connection_load(dkv_connection *c, dkv_slice source, char *name) {
     dkv_slice at[] = {dkv_slice_of("SCRIPT"), dkv_slice_of("LOAD"), source};
-    dkv_connection_send(c, (dkv_args){at, 3});
+    dkv_connection_send_args(c, (dkv_args){at, 3});
     name_script(source, name);
 }
 

@@ -56,7 +56,7 @@ void dkv_connection_close(dkv_connection *c);
 
 /* Adds a command to the bytes that the session gets from the next step on, in portions as from a
  * socket. The first command after answers begins a new pipeline. */
-void dkv_connection_send(dkv_connection *c, dkv_args args);
+void dkv_connection_send_args(dkv_connection *c, dkv_args args);
 
 /* The same for words that end with NULL. */
 void dkv_connection_send_words(dkv_connection *c, const char *const *words);

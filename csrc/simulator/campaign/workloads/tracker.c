@@ -161,7 +161,7 @@ static void read_key(dkv_tracker *t, const dkv_check *check) {
         return;
     dkv_slice words[] = {dkv_slice_of(key->has_commands ? "TYPE" : "GET"), key->key};
     dkv_connection_session(t->connection)->database = key->database; /* as after SELECT */
-    dkv_connection_send(t->connection, (dkv_args){words, 2});
+    dkv_connection_send_args(t->connection, (dkv_args){words, 2});
     t->reading = key;
     t->is_busy = true;
 }

@@ -16,7 +16,7 @@ static int send_entries(const typed_client *c) {
     for (dkv_slice left = dkv_buf_slice(&list); !err && left.len;) {
         dkv_args args;
         err = dkv_commands_next(&left, &room, &args);
-        if (!err) dkv_connection_send(c->connection, args);
+        if (!err) dkv_connection_send_args(c->connection, args);
     }
     dkv_buf_free(&list);
     dkv_buf_free(&room);
