@@ -88,8 +88,7 @@ static void a_busy_node_observes_few_coreplicas(void) {
     dkv_world_del(world);
 }
 
-/* A key whose other replicas the busy owner does not observe. It has served that key for a while.
- */
+/* A key that the busy owner has served for a while, without observing its other replicas. */
 static const char *unobserved_key(void) {
     begin();
     get_all_while_busy();
@@ -118,7 +117,6 @@ static void change_past_owner(const char *key, int64_t within_ms) {
         CHECK(dkv_world_now(world) < until_ns);
         if (dkv_slice_eq(dkv_world_op(world, op)->result.value, dkv_slice_of("new"))) break;
     }
-    printf("took %ld\n", (long)((dkv_world_now(world) - until_ns) / MS + within_ms)); // DBG
     dkv_world_del(world);
 }
 
