@@ -223,8 +223,8 @@ $(OUT)/py/_grpc.so: $(call obj,$(PY_GRPC_SRCS)) $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
 	@$(call link,-shared,$(NET_LIBS))
 
-# These linkers are several times as fast; gold warns about the symbols of sanitizers. Most tests do
-# not use gRPC, and start faster without loading it.
+# gold and lld link faster than ld, but gold warns about the symbols of sanitizers. Most
+# tests do not use gRPC, and start faster without loading it.
 CTEST_LINKER := $(if $(SAN),lld,gold)
 CTEST_LDFLAGS := $(if $(shell command -v ld.$(CTEST_LINKER)),-fuse-ld=$(CTEST_LINKER)) \
     -Wl,--as-needed
